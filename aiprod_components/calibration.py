@@ -77,7 +77,7 @@ def calibrate(
     def mean_of(kind: Pass) -> tuple[float, ...]:
         return 1.0, *(round(fmean(ratios), DIGITS) for ratios in zip(*(each[kind] for each in measured), strict=True))
 
-    second = "conditional" if family.guides_in_rows else "unconditional"
+    second = "conditional" if family.batches_guidance else "unconditional"
     is_guided = any(guided_steps(calls[0], family))
     source = f"{family.title}; {calls[0].video.describe()}; prompts: {len(plans)}"
     return Magnitudes(source=source, conditional=mean_of("conditional"), unconditional=mean_of(second) if is_guided else None)

@@ -17,7 +17,7 @@ from torch.overrides import TorchFunctionMode
 
 from aiprod_components.calls import DecodeVideo, Denoise, EncodeAudio, EncodePrompt, EstimateFlow, Refine, Sample
 from aiprod_components.devices.detection import CPU
-from aiprod_components.families.base import EXACT, FLOW, REFINING, Family
+from aiprod_components.families.base import FLOW_STAGE, NO_ACCELERATION, REFINING_STAGES, Family
 from aiprod_components.local import NoProgress
 from aiprod_components.media.output.encode import encode_chunks
 from aiprod_components.pipelines import default_pipeline, fields_of, parse_request, pipelines_of
@@ -46,9 +46,9 @@ _prompt_cache = deque[tuple[tuple[Family, EncodePrompt], Any]](maxlen=2)
 
 def trial_call(family: Family, name: str, *, is_small: bool = True) -> Call[Any]:
     """Return a stage's call for the smallest or the default video, with ones in place of other stages' results."""
-    if name in (FLOW, "audio_encoder"):
-        video = VideoShape(2 if name == FLOW else family.grid.frames_in(2), 2 * UPLOAD_SIDE, 2 * UPLOAD_SIDE, family.video.frame_rate)
-        return EstimateFlow(_footage(video), 0, video) if name == FLOW else EncodeAudio(_footage(video), 0.0, video)
+    if name in (FLOW_STAGE, "audio_encoder"):
+        video = VideoShape(2 if name == FLOW_STAGE else family.grid.frames_in(2), 2 * UPLOAD_SIDE, 2 * UPLOAD_SIDE, family.video.frame_rate)
+        return EstimateFlow(_footage(video), 0, video) if name == FLOW_STAGE else EncodeAudio(_footage(video), 0.0, video)
     plan = _plan(family, name, is_small=is_small)
     step = next(step for step in plan.steps if step.call.stage == name)
     if isinstance(step.call, DecodeVideo):
@@ -58,7 +58,7 @@ def trial_call(family: Family, name: str, *, is_small: bool = True) -> Call[Any]
 
 def _plan(family: Family, name: str, *, is_small: bool) -> Plan:
     """Plan a dummy request that includes the stage `name`."""
-    is_short = is_small and name not in REFINING and ONE_STAGE_PIPELINE in pipelines_of(family)
+    is_short = is_small and name not in REFINING_STAGES and ONE_STAGE_PIPELINE in pipelines_of(family)
     pipeline = ONE_STAGE_PIPELINE if is_short else default_pipeline(family)
     known = fields_of(pipeline, family)
     images = {"image": {"picture": _image()}, "last_frame": _image(), "reference_images": (_image(),)}
@@ -66,7 +66,7 @@ def _plan(family: Family, name: str, *, is_small: bool) -> Plan:
     fields: dict[str, Any] = {"prompt": "a red ball", "pipeline": pipeline, "seed": 0, **FIELDS_FOR_STAGE.get(name, {})}
     fields |= {field: value for field, value in images.items() if field in needed and field in known}
     if "acceleration" in known:  # whatever the default is, any client may ask for the VAE
-        fields["acceleration"] = EXACT
+        fields["acceleration"] = NO_ACCELERATION
     if pipeline == "native" and name not in SAMPLING_STAGES:  # its passes cannot be left out on the meta device, and take seconds there
         cheapest = {"num_inference_steps": family.limits.min_steps, "guidance_scale": 1.0}
         fields |= {field: value for field, value in cheapest.items() if field in known}

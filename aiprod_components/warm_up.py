@@ -13,7 +13,7 @@ import torch
 
 from aiprod_components.devices.out_of_memory import is_out_of_memory
 from aiprod_components.errors import CancelledError, ConfigError
-from aiprod_components.families.base import REFINING, Family
+from aiprod_components.families.base import REFINING_STAGES, Family
 from aiprod_components.local import NoProgress
 from aiprod_components.stage_table import SAMPLING_STAGES
 from aiprod_components.stages.base import SteppedStage, run_steps
@@ -33,7 +33,7 @@ def warm_up(family: Family, name: str, stage: Any, *, device: torch.device) -> N
     compiles = name in SAMPLING_STAGES and getattr(family.options, "compile", False)
     if (device.type == "cpu" and not compiles) or family.architecture.outline is None:
         return
-    if family.missing_for(REFINING if name in REFINING else [name]):  # no request can use this stage
+    if family.missing_for(REFINING_STAGES if name in REFINING_STAGES else [name]):  # no request can use this stage
         return
     try:
         has_run_default_size = compiles and _try_default_size(family, name, stage)

@@ -17,9 +17,9 @@ from aiprod_components.architectures import FAMILIES, family_without_weights, ma
 from aiprod_components.calls import Denoise, Sample
 from aiprod_components.calls.skips import Skips
 from aiprod_components.errors import ConfigError, InvalidRequestError
-from aiprod_components.families.base import FAST, FLOW, RANDOM, Family
-from aiprod_components.families.division import GUIDANCE
-from aiprod_components.families.options import FLOAT8, GROUP
+from aiprod_components.families.base import FLOW_STAGE, RANDOM_WEIGHTS, REGULAR_ACCELERATION, Family
+from aiprod_components.families.division import GUIDANCE_PARALLEL
+from aiprod_components.families.options import FLOAT8, GROUP_OFFLOAD
 from aiprod_components.hub.catalogue import CATALOGUE
 from aiprod_components.pipelines import fields_of, parse_request, pipelines_of
 from aiprod_components.pipelines.features.step_skipping import skipping_error
@@ -57,7 +57,7 @@ class Model:
 
 def list_models() -> Iterator[Model]:
     yield Model("miniature")
-    yield Model("aiprod", {"weights": RANDOM}, "(AIPROD v2 at full size)")
+    yield Model("aiprod", {"weights": RANDOM_WEIGHTS}, "(AIPROD v2 at full size)")
     for name in CATALOGUE:
         yield Model(name)
         if name == "minimax-h3":
@@ -70,7 +70,7 @@ def _mark(has_feature: bool) -> str:
 
 def _fields(family: Family) -> set[str]:
     """Return the fields of all pipelines that generate. `optical_flow` only analyses a video."""
-    return {name for pipeline in pipelines_of(family) if pipeline != FLOW for name in fields_of(pipeline, family)}
+    return {name for pipeline in pipelines_of(family) if pipeline != FLOW_STAGE for name in fields_of(pipeline, family)}
 
 
 def _takes_field(name: str) -> Callable[[Model], str]:
@@ -120,12 +120,12 @@ def _training(model: Model) -> str:
 def _sequence_parallelism(model: Model) -> str:
     if model.family.sharing_error("denoiser"):
         return NO
-    return "CFG only" if model.family.division.parallel == GUIDANCE else YES
+    return "CFG only" if model.family.parallelism.parallel == GUIDANCE_PARALLEL else YES
 
 
 def _step_skipping(model: Model) -> str:
     """Plan the default video with `acceleration: regular`, and look at what its first stage skips."""
-    family = replace(model.family, acceleration=FAST)
+    family = replace(model.family, acceleration=REGULAR_ACCELERATION)
     plan = default_request(family).plan(family)
     parts = [part for step in plan.steps for part in parts_of(step.call)]
     if any(isinstance(part, Skips) for part in parts):
@@ -168,7 +168,7 @@ FEATURES = (
     Feature("FP8", _takes_option(precision=FLOAT8), "Set [`precision: float8`](../models/memory.md) to store the weights in FP8."),
     Feature(
         "offloading",
-        _takes_option(offload=GROUP),
+        _takes_option(offload=GROUP_OFFLOAD),
         "Set [`offload: group`](../models/memory.md) to keep the weights in RAM instead of VRAM.",
     ),
     Feature(

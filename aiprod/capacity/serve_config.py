@@ -17,7 +17,7 @@ from aiprod.capacity.simulation.model import UNLIMITED
 from aiprod.capacity.simulation.scenario import Deployment, ReplicaLimits
 from aiprod_components.architectures import family_without_weights
 from aiprod_components.errors import CheckpointError, ConfigError, InvalidRequestError, UnknownModelError
-from aiprod_components.families.base import RANDOM, Family
+from aiprod_components.families.base import RANDOM_WEIGHTS, Family
 from aiprod_components.files.user_files import write_editable
 from aiprod_components.hub.repositories import is_named
 from deployments.config.defaults import DISPATCHER, with_defaults
@@ -90,12 +90,12 @@ def _lacking_files(args: FamilyArgs) -> dict[str, str]:
 
 def _family_of(args: FamilyArgs) -> tuple[Family, str | None]:
     """Make the family. When its folder does not exist here, also return a note on how it is planned."""
-    if args.weights is None or Path(args.weights).exists() or args.weights == RANDOM or is_named(args.weights):
+    if args.weights is None or Path(args.weights).exists() or args.weights == RANDOM_WEIGHTS or is_named(args.weights):
         return args.make(), None
     if published := family_without_weights(args.name, hint=args.weights, options=args.model_dump()):
         return published, f"{args.weights} does not exist here; planned as {published.title}"
     try:
-        return args.model_copy(update={"weights": RANDOM}).make(), f"{args.weights} does not exist here; planned without weights"
+        return args.model_copy(update={"weights": RANDOM_WEIGHTS}).make(), f"{args.weights} does not exist here; planned without weights"
     except (CheckpointError, UnknownModelError) as error:
         raise ConfigError(f"{args.name}.args.weights is {args.weights!r}, which does not exist; name the folder of its weights") from error
 

@@ -60,12 +60,12 @@ def resolve_args(
     `model` is a family's name. Without `weights`, it may also be a short name, a name on the hub, a folder, or NAME=MODEL.
     Raises AiprodError.
     """
-    from aiprod_components.architectures import ARCHITECTURES, FAMILIES, ON_THE_HUB, check_packages, name_family, pin_names
-    from aiprod_components.families.base import RANDOM
+    from aiprod_components.architectures import ARCHITECTURES, FAMILIES, HUB_ARGS, check_packages, name_family, pin_names
+    from aiprod_components.families.base import RANDOM_WEIGHTS
     from aiprod_components.families.model_file import FAMILY
     from aiprod_components.miniature import SHIPPED_WEIGHTS
 
-    for name in ON_THE_HUB:
+    for name in HUB_ARGS:
         if not isinstance(value := options.get(name, ""), str):
             raise InvalidRequestError(f"{spell(name)} must be a path or a name on the hub, got {value!r}", field=name)
     chosen, source = split_name(model)
@@ -79,21 +79,21 @@ def resolve_args(
         weights = model
         model = ""
     weights = weights and plain_name(weights)
-    if weights is not None and weights != RANDOM and not _is_folder(weights):
+    if weights is not None and weights != RANDOM_WEIGHTS and not _is_folder(weights):
         if model and chosen is None:
             way_out = f"name the one with the weights of {model}"
             raise InvalidRequestError(f"{spell('weights')} {weights} is not a folder; {way_out}", field="weights")
         for_a_file = f"name the whole model with {spell('transformer')}=FILE"
         way_out = for_a_file if Path(weights).is_file() else "`aiprod models` lists names"
         raise InvalidRequestError(f"{weights} is not a folder; {way_out}", field="model")
-    is_given_by_weights = (chosen or not model) and weights != RANDOM
-    if is_given_by_weights and not ARCHITECTURES[FAMILY].claims({"weights": weights}):
+    is_given_by_weights = (chosen or not model) and weights != RANDOM_WEIGHTS
+    if is_given_by_weights and not ARCHITECTURES[FAMILY].recognizes({"weights": weights}):
         check_packages(f"model {weights}")  # before anything is fetched
     if "loras" in options and not _is_folder(options["loras"]):
         given = f"{spell('loras')}={options['loras']}"
         raise InvalidRequestError(f"{given} is not a folder; name the one that has the files", field="loras")
     args = pin_names(model, {"weights": weights, **options})
-    files = (*ON_THE_HUB, "magnitudes")
+    files = (*HUB_ARGS, "magnitudes")
     paths = {key: str(Path(args[key]).absolute()) for key in files if isinstance(args.get(key), str) and Path(args[key]).exists()}
     return {"name": model or name_family(args["weights"])} | args | paths
 

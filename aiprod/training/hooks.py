@@ -20,7 +20,7 @@ def hooks_of(family: Family) -> Training[Family]:
 
 def trainable_models_hint() -> str:
     """Return the hint for error messages that lists the trainable models."""
-    names = (name for each in ARCHITECTURES.values() if each.training for name in (*each.names, *each.trained))
+    names = (name for each in ARCHITECTURES.values() if each.training for name in (*each.names, *each.trainable_models))
     return f"choose --model from {', '.join(names)}"
 
 

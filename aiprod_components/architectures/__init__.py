@@ -20,8 +20,8 @@ from aiprod_components.architectures.hf.family import check_packages as check_pa
 from aiprod_components.architectures.hf.folder import read_json
 from aiprod_components.architectures.hf.hub_folder import INDEX, check_not_original, fetch_index, title_of
 from aiprod_components.errors import CheckpointError, ConfigError, UnknownModelError
-from aiprod_components.families.architecture import ACCELERATION_ARGS, EXTRAS, LORA_BUDGETS, Architecture, Lazy
-from aiprod_components.families.base import ACCELERATIONS, EXACT, FLOW, HELPERS, REFINING, Family
+from aiprod_components.families.architecture import ACCELERATION_ARGS, COMMON_ARGS, LORA_BUDGET_ARGS, Architecture, Lazy
+from aiprod_components.families.base import ACCELERATIONS, FLOW_STAGE, HELPER_MODEL_STAGES, NO_ACCELERATION, REFINING_STAGES, Family
 from aiprod_components.families.magnitudes import read_tables
 from aiprod_components.families.model_file import MODEL_FILE
 from aiprod_components.hub.catalogue import CATALOGUE, PublishedModel, or_default, short_name
@@ -34,49 +34,49 @@ from aiprod_components.models.tiny_decoder_file import ENDINGS, SAFETENSORS
 from aiprod_components.stages import stages_of
 
 # The subpackages, in the order in which they are asked: the first architecture that recognizes a model serves it.
-FOLDERS = ("remote", "aiprod", "ltx2", "modular", "diffusers")
-ARCHITECTURES: dict[str, Architecture[Family]] = {name: import_module(f"{__name__}.{name}").ARCHITECTURE for name in FOLDERS}
+SUBPACKAGES = ("remote", "aiprod", "ltx2", "modular", "diffusers")
+ARCHITECTURES: dict[str, Architecture[Family]] = {name: import_module(f"{__name__}.{name}").ARCHITECTURE for name in SUBPACKAGES}
 # The architecture of each built-in model name.
 FAMILIES = {name: architecture for architecture in ARCHITECTURES.values() for name in architecture.names}
 # An environment variable that names one more `Architecture` record to load. That architecture has no options of its
 # own.
-ADDED = "AIPROD_ARCHITECTURE"
+EXTRA_ARCHITECTURE_VARIABLE = "AIPROD_ARCHITECTURE"
 
-NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,62}")  # a valid model name
+VALID_NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,62}")  # a valid model name
 # The config args whose values may name something on the Hugging Face Hub: some of the args that all models accept
-# (`EXTRAS`), and some options of each architecture.
-ON_THE_HUB = (
-    *(key for key in EXTRAS if key not in ("watermark", "flow_estimator", *ACCELERATION_ARGS, *LORA_BUDGETS, *ENCODING_ARGS)),
-    *(key for each in ARCHITECTURES.values() for key in each.options.on_the_hub),
+# (`COMMON_ARGS`), and some options of each architecture.
+HUB_ARGS = (
+    *(key for key in COMMON_ARGS if key not in ("watermark", "flow_estimator", *ACCELERATION_ARGS, *LORA_BUDGET_ARGS, *ENCODING_ARGS)),
+    *(key for each in ARCHITECTURES.values() for key in each.options.hub_options),
 )
-RESERVED = ("api",)  # names that no model may take: `api` is the API's Serve application
+RESERVED_NAMES = ("api",)  # names that no model may take: `api` is the API's Serve application
 # A `cache` threshold above this value gets a warning. The miniature loses quality from 0.2; other models may tolerate
 # more.
-LARGE_CACHE = 0.5
+HIGH_CACHE_THRESHOLD = 0.5
 
 
 def make_family(name: str, **args: Any) -> Family:
-    """Build a family from the common args (`EXTRAS`) and its architecture's options (see `FamilyArgs`). None means the default.
+    """Build a family from the common args (`COMMON_ARGS`) and its architecture's options (see `FamilyArgs`). None means the default.
 
     Raises UnknownModelError naming the known families, CheckpointError for weights that cannot be served, and ConfigError for options.
     """
     given = pin_names(name, args)
     architecture = _architecture_for(name, given)
-    options = architecture.options(**{key: value for key, value in given.items() if key not in EXTRAS})
+    options = architecture.options(**{key: value for key, value in given.items() if key not in COMMON_ARGS})
     encoding = Encoding(**{key: given[key] for key in ENCODING_ARGS if key in given})
     weights = given.get("weights")
     with nullcontext() if weights is None else copy_errors(Path(weights)):
         family = architecture.make.load()(name, weights, options)
-    # `absent_fields` has an error message for each request field that the model does not support.
-    if "loras" in given and (way_out := family.absent_fields.get("loras")):
+    # `unsupported_fields` has an error message for each request field that the model does not support.
+    if "loras" in given and (way_out := family.unsupported_fields.get("loras")):
         raise ConfigError(f"model {way_out}")
     if "reward" in given and "reward" not in architecture.stages:
         raise ConfigError(f"reward chooses between drafts, and {name} makes none; leave it out")
     family = _with_helpers(replace(family, watermark=given.get("watermark"), encoding=encoding), given)
-    family = replace(family, **{key: given[key] for key in LORA_BUDGETS if key in given})
+    family = replace(family, **{key: given[key] for key in LORA_BUDGET_ARGS if key in given})
     family = _with_flow(family, given.get("flow_estimator"))
     family = _with_acceleration(family, given)
-    missing = family.missing_for(REFINING)
+    missing = family.missing_for(REFINING_STAGES)
     warnings = [family.warning, f"pipelines that refine are off: they need {missing}" if missing else None]
     warnings += [_replaced_loras(family), _large_cache(given.get("cache", 0.0))]
     return replace(family, warning="; ".join(filter(None, warnings)) or None)
@@ -84,19 +84,19 @@ def make_family(name: str, **args: Any) -> Family:
 
 def _with_helpers(family: Family, given: Mapping[str, Any]) -> Family:
     """Add the folders of LoRAs and helper models to a family. For those on the hub, fetch only configs and headers."""
-    folders, named = dict[str, Path](), dict(family.named)
-    for arg in (arg for arg in ("loras", *HELPERS) if arg in given):
+    folders, named = dict[str, Path](), dict(family.hub_names)
+    for arg in (arg for arg in ("loras", *HELPER_MODEL_STAGES) if arg in given):
         if (name := find_name(given[arg])) is None:
             folders[arg] = Path(given[arg])
             continue
         folders[arg], files = fetch_headers(name) if arg == "loras" else (fetch_model(name, with_weights=False), {})
         named |= {folders[arg]: name, **files}
-    return replace(family, named=named, lora_folder=folders.pop("loras", None), **folders)
+    return replace(family, hub_names=named, lora_folder=folders.pop("loras", None), **folders)
 
 
 def _with_acceleration(family: Family, given: Mapping[str, Any]) -> Family:
     """Add the default of `acceleration`, and the files by which requests leave work out. Raises ConfigError and CheckpointError."""
-    if (acceleration := given.get("acceleration", EXACT)) not in ACCELERATIONS:
+    if (acceleration := given.get("acceleration", NO_ACCELERATION)) not in ACCELERATIONS:
         raise ConfigError(f"acceleration {acceleration!r} is unknown; write none (exact) or regular (fast)")
     family = _with_magnitudes(replace(family, acceleration=acceleration), given)
     return _with_tiny_decoder(family, given.get("tiny_decoder"))
@@ -116,11 +116,11 @@ def _with_magnitudes(family: Family, given: Mapping[str, Any]) -> Family:
 def _with_flow(family: Family, estimator: str | None = None) -> Family:
     """Choose the weights for optical flow: those that are named, else the family's own, else the shipped ones."""
     if estimator is not None:
-        if FLOW not in stages_of(family):
+        if FLOW_STAGE not in stages_of(family):
             raise ConfigError(f"flow_estimator is for optical flow, which {family.name} does not offer; leave it out")
         return replace(family, flow_estimator=find_raft(estimator))
-    if FLOW in stages_of(family) and not family.has("raft"):
-        return replace(family, replaced={**family.replaced, "raft": SHIPPED_WEIGHTS})
+    if FLOW_STAGE in stages_of(family) and not family.has("raft"):
+        return replace(family, replaced_folders={**family.replaced_folders, "raft": SHIPPED_WEIGHTS})
     return family
 
 
@@ -128,7 +128,7 @@ def _with_tiny_decoder(family: Family, given: str | None) -> Family:
     """Add the file of a tiny decoder. Its tensors are checked by the header where that is here, and else when a stage loads them."""
     if given is None:
         return family
-    if (latents := family.tiny_latents) is None:
+    if (latents := family.tiny_decoder_format) is None:
         raise ConfigError(
             f"tiny_decoder is for Wan, SkyReels, LTX-2, MiniMax-H3 and AIPROD v2, and {family.name} is none of them; leave it out"
         )
@@ -140,7 +140,7 @@ def _with_tiny_decoder(family: Family, given: str | None) -> Family:
     latents.check_name(file)
     if name is None and file.suffix == SAFETENSORS:
         latents.config_in(TensorFile(file).shapes, file)
-    return replace(family, tiny_decoder=file, named={**family.named, **({} if name is None else {file: name})})
+    return replace(family, tiny_decoder=file, hub_names={**family.hub_names, **({} if name is None else {file: name})})
 
 
 def pin_names(name: str, args: Mapping[str, Any]) -> dict[str, Any]:
@@ -149,9 +149,9 @@ def pin_names(name: str, args: Mapping[str, Any]) -> dict[str, Any]:
     Weights of the catalogue bring the parts that are published apart from them.
     """
     given = {key: value for key, value in args.items() if value is not None}
-    if name in CATALOGUE and "weights" not in given and not any(each.claims(given) for each in ARCHITECTURES.values()):
+    if name in CATALOGUE and "weights" not in given and not any(each.recognizes(given) for each in ARCHITECTURES.values()):
         given["weights"] = CATALOGUE[name].repository
-    given |= {key: pinned(or_default(given[key], part=key)) for key in ON_THE_HUB if key in given}
+    given |= {key: pinned(or_default(given[key], part=key)) for key in HUB_ARGS if key in given}
     parts = published.args if (published := _published(given)) else {}
     return given | {key: pinned(part) for key, part in parts.items() if key not in given}
 
@@ -167,7 +167,7 @@ def name_family(weights: str) -> str:
     named = find_name(weights)
     if short := named and short_name(named.repository):
         return short
-    claiming = (each for each in ARCHITECTURES.values() if each.claims({"weights": weights}))
+    claiming = (each for each in ARCHITECTURES.values() if each.recognizes({"weights": weights}))
     architecture = next(claiming, None)
     return (architecture and architecture.default_name(weights)) or name_after_folder(weights)
 
@@ -199,9 +199,9 @@ def _architecture_for(name: str, given: Mapping[str, Any]) -> Architecture[Famil
     """
     published = _published(given)
     listed = published and published.architecture
-    added = [Lazy[Architecture[Family]](path).load()] if (path := os.environ.get(ADDED)) else []
+    added = [Lazy[Architecture[Family]](path).load()] if (path := os.environ.get(EXTRA_ARCHITECTURE_VARIABLE)) else []
     known = (*added, *ARCHITECTURES.values())
-    found = next((each for each in known if name in each.names or each.name == listed or each.claims(given)), None)
+    found = next((each for each in known if name in each.names or each.name == listed or each.recognizes(given)), None)
     if found is None:
         near = [each for each in CATALOGUE if each.startswith(name.lower())] or get_close_matches(name, CATALOGUE, n=1, cutoff=0.7)
         others = f"`aiprod models` lists published ones{f', such as {near[0]}' if near else ''}"
@@ -211,17 +211,17 @@ def _architecture_for(name: str, given: Mapping[str, Any]) -> Architecture[Famil
     if FAMILIES.get(name, found) is not found and found.names:
         problem = f"name {name} is kept for another architecture than that of {given['weights']}"
         raise CheckpointError(f"{problem}; give the model a name of its own")
-    if unknown := [option for option in given if option not in (*own, *found.extras)]:
-        if not found.names and "weights" in found.extras and "weights" in given:
+    if unknown := [option for option in given if option not in (*own, *found.common_args)]:
+        if not found.names and "weights" in found.common_args and "weights" in given:
             _check_readable(given["weights"])
         raise ConfigError(
-            "; ".join(found.refusal.format(option=each, name=name, options=", ".join(own), claimed=claimed) for each in unknown)
+            "; ".join(found.unknown_arg_error.format(option=each, name=name, options=", ".join(own), claimed=claimed) for each in unknown)
         )
     if FAMILIES.get(name, found) is not found:
         raise ConfigError(f"{name} is the name of a family without option {claimed}; leave it out, or give the model a name of its own")
-    if name in RESERVED:
+    if name in RESERVED_NAMES:
         raise ConfigError(f"name {name!r} cannot be a model's, since the server uses it; choose another, as in my-{name}=FOLDER")
-    if not NAME.fullmatch(name):
+    if not VALID_NAME.fullmatch(name):
         raise ConfigError(f"name {name!r} cannot be a model's; take small letters, digits, dots and dashes, such as wan-2.2")
     return found
 
@@ -248,6 +248,6 @@ def _replaced_loras(family: Family) -> str | None:
 
 def _large_cache(cache: float) -> str | None:
     """Return a warning for a threshold of the block cache that is far above the useful ones, or None."""
-    if cache <= LARGE_CACHE:
+    if cache <= HIGH_CACHE_THRESHOLD:
         return None
     return f"cache {cache:g} skips most blocks in nearly every step, which spoils videos; write a threshold such as 0.1, or 0 for off"

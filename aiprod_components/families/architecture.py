@@ -21,18 +21,18 @@ T = TypeVar("T")
 
 # The args that limit the LoRA caches on the GPU and in RAM. "Args" are the keys of a family's `args` in the Serve
 # config.
-LORA_BUDGETS = ("lora_gpu_bytes", "lora_host_bytes")
+LORA_BUDGET_ARGS = ("lora_gpu_bytes", "lora_host_bytes")
 ACCELERATION_ARGS = ("acceleration", "magnitudes")  # the args that configure step skipping
 # The args that an operator can give to any family, in addition to the options of its architecture.
-EXTRAS = (
-    *LORA_BUDGETS,
+COMMON_ARGS = (
+    *LORA_BUDGET_ARGS,
     *("weights", "loras", "prompt_enhancer", "depth_estimator", "pose_estimator", "flow_estimator", "reward", "watermark"),
     *ENCODING_ARGS,
     *ACCELERATION_ARGS,
     "tiny_decoder",
 )
 # The pipelines of architectures that use AIPROD's own samplers, conditioning and guidance.
-SAMPLED = (
+OWN_SAMPLER_PIPELINES = (
     *("ti2vid_two_stages", "ti2vid_one_stage", "distilled", "ic_lora", "keyframe_interpolation"),
     *("retake", "audio_to_video", "text_to_audio", "optical_flow"),
 )
@@ -55,18 +55,18 @@ class StageCode:
     - `code`: the stage's class, which takes a family and `device`.
     - `networks`: the networks that the stage loads from the family's folder. The first is required, the others are optional.
     - `exists`: whether a family has this stage.
-    - `batches`: whether requests of the same shape can be sampled in one batch.
-    - `shards`: whether several GPUs can work on one request.
-    - `form`: returns a value that says how the stage permanently modifies its networks. Stages share a loaded network only
+    - `can_batch`: whether requests of the same shape can be sampled in one batch.
+    - `can_shard`: whether several GPUs can work on one request.
+    - `modification`: returns a value that says how the stage permanently modifies its networks. Stages share a loaded network only
       if these values are equal.
     """
 
     code: str | Callable[..., Any]
     networks: tuple[str, ...] = ()
     exists: Callable[[Any], bool] = lambda family: True
-    batches: bool = False
-    shards: bool = False
-    form: Callable[[Any], object] = lambda family: None
+    can_batch: bool = False
+    can_shard: bool = False
+    modification: Callable[[Any], object] = lambda family: None
 
     def load(self) -> Callable[..., Any]:
         return resolve_name(self.code) if isinstance(self.code, str) else self.code
@@ -77,11 +77,11 @@ class Architecture(Generic[F]):
     """A kind of model, with the code that serves it. `F` is the class of its families.
 
     - `names`: the family names that are reserved for it.
-    - `claims`: whether this architecture serves the family with these args, judged by the content of the weights.
+    - `recognizes`: whether this architecture serves the family with these args, judged by the content of the weights.
     - `default_name`: returns the family's name for a folder of weights, if the user gives none (None: the folder's name).
-    - `options`: the args that a family takes in addition to `EXTRAS`.
-    - `extras`: those of `EXTRAS` that it takes.
-    - `refusal`: the message for an argument that it does not take.
+    - `options`: the args that a family takes in addition to `COMMON_ARGS`.
+    - `common_args`: those of `COMMON_ARGS` that it takes.
+    - `unknown_arg_error`: the message for an argument that it does not take.
     - `make`: builds a family from name, weights folder and options. It reads configs and headers, never weights.
     - `stages`: by their names in `stage_table.py`.
     - `pipelines`: by their names in `pipelines/__init__.py`.
@@ -89,7 +89,7 @@ class Architecture(Generic[F]):
       it has random weights, or none).
     - `outline`: returns a family on the meta device, for `aiprod fit` (None: it computes nothing here).
     - `training`: what `aiprod train` needs (None: it cannot be trained).
-    - `trained`: the short names of published models that it trains, in addition to `names`.
+    - `trainable_models`: the short names of published models that it trains, in addition to `names`.
     - `convert`: turns a single checkpoint file into a folder, for `aiprod convert`.
     - `warnings`: returns the client's warnings for a family, a request and its plan.
     - `audio_is_optional`: whether videos are planned without audio when the pools lack the audio stages.
@@ -102,14 +102,14 @@ class Architecture(Generic[F]):
     stages: Mapping[str, StageCode]
     pipelines: tuple[str, ...]
     names: tuple[str, ...] = ()
-    claims: Callable[[Mapping[str, Any]], bool] = lambda args: False
+    recognizes: Callable[[Mapping[str, Any]], bool] = lambda args: False
     default_name: Callable[[str], str | None] = lambda weights: None
-    extras: tuple[str, ...] = EXTRAS
-    refusal: str = "{option} is no option of {name}; its options are {options}"
+    common_args: tuple[str, ...] = COMMON_ARGS
+    unknown_arg_error: str = "{option} is no option of {name}; its options are {options}"
     without_weights: Lazy[Callable[[str, Mapping[str, Any]], F]] | None = None
     outline: Lazy[Callable[[F], F]] | None = None
     training: "Lazy[Training[F]] | None" = None
-    trained: tuple[str, ...] = ()
+    trainable_models: tuple[str, ...] = ()
     convert: Lazy[Callable[..., list[str]]] | None = None
     warnings: Lazy[Callable[[F, Any, Plan], list[str]]] | None = None
     audio_is_optional: bool = False

@@ -20,13 +20,13 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.architecture import Architecture
 from aiprod_components.families.chunks import UNCHAINED as UNCHAINED
 from aiprod_components.families.chunks import Chaining as Chaining
-from aiprod_components.families.components import Description
-from aiprod_components.families.content import Content
-from aiprod_components.families.division import Division
+from aiprod_components.families.components import NetworkDescription
+from aiprod_components.families.content import NetworkContent
+from aiprod_components.families.division import ParallelConfig
 from aiprod_components.families.fingerprint import files_below, files_of_package, fingerprint_of, hash_files
 from aiprod_components.families.limits import Limits as Limits
 from aiprod_components.families.magnitudes import Magnitudes
-from aiprod_components.families.options import IN_FLOAT8, Options
+from aiprod_components.families.options import FLOAT8_FRACTIONS, Options
 from aiprod_components.files.file_changes import FileSnapshot
 from aiprod_components.hub.repositories import HubName, fetch_model, repository_of
 from aiprod_components.lora.description import COMPONENTS
@@ -45,16 +45,21 @@ if TYPE_CHECKING:
 
 F = TypeVar("F", bound="Family")
 
-RANDOM = "random"  # the value of `weights` that selects random weights, for measurements only
-EXACT, FAST = ACCELERATIONS = ("none", "regular")  # the values of a request's `acceleration`
+RANDOM_WEIGHTS = "random"  # the value of `weights` that selects random weights, for measurements only
+NO_ACCELERATION, REGULAR_ACCELERATION = ACCELERATIONS = ("none", "regular")  # the values of a request's `acceleration`
 # Glob patterns of the files that the reward model VideoReward needs.
 VIDEO_REWARD_FILES = ("model_config.json", "checkpoint-*/model.pth", "prompt_template.py", "base/config.json", "base/tokenizer.json")
-REFINING = ("upsampler", "refiner")  # stages that only some pipelines use; a family can be served without their weights
-FLOW = "optical_flow"  # the name of the optical flow stage
+REFINING_STAGES = ("upsampler", "refiner")  # stages that only some pipelines use; a family can be served without their weights
+FLOW_STAGE = "optical_flow"  # the name of the optical flow stage
 # The stage that runs each helper model, keyed by the arg that names the model.
-HELPERS = {"prompt_enhancer": "prompt_enhancer", "depth_estimator": "vae_encoder", "pose_estimator": "vae_encoder", "reward": "reward"}
+HELPER_MODEL_STAGES = {
+    "prompt_enhancer": "prompt_enhancer",
+    "depth_estimator": "vae_encoder",
+    "pose_estimator": "vae_encoder",
+    "reward": "reward",
+}
 # A placeholder for the noise schedule's shift, for models that use their own scheduler instead of AIPROD's.
-UNSHIFTED = TokenShift(few_tokens=1, few_shift=1.0, many_tokens=2, many_shift=1.0)
+PLACEHOLDER_SHIFT = TokenShift(few_tokens=1, few_shift=1.0, many_tokens=2, many_shift=1.0)
 
 
 @dataclass(frozen=True)
@@ -63,7 +68,7 @@ class SamplingDefaults:
 
     num_inference_steps: int
     guidance: Guidance
-    shift: TokenShift = UNSHIFTED  # how the noise schedule is shifted, depending on the video's token count
+    shift: TokenShift = PLACEHOLDER_SHIFT  # how the noise schedule is shifted, depending on the video's token count
     refinement_sigmas: tuple[float, ...] = ()  # the noise levels of stage 2
     distilled_sigmas: tuple[float, ...] = ()  # the noise levels of stage 1 in the pipeline `distilled`
     audio_guidance: Guidance = Guidance()
@@ -78,7 +83,7 @@ class Family(LoraLookup):
 
     architecture: ClassVar[Architecture[Any]]
     # Whether a prompt's embeddings would change if it were encoded in one batch with the negative prompt.
-    encodes_alone: ClassVar[bool] = False
+    encodes_prompts_separately: ClassVar[bool] = False
     antialiases_keyframes: ClassVar[bool] = True  # whether keyframes are downscaled with antialiasing, as in training
 
     name: str
@@ -106,7 +111,7 @@ class Family(LoraLookup):
     lora_gpu_bytes: int = 2_000_000_000  # max bytes of LoRAs that each transformer caches on its device
     lora_host_bytes: int = 4_000_000_000  # max bytes of LoRAs that each process caches in RAM
     watermark: str | None = None  # a name that `make_watermark` knows; None: no watermark
-    acceleration: str = EXACT  # the default for requests that do not set it
+    acceleration: str = NO_ACCELERATION  # the default for requests that do not set it
     magnitudes: tuple[Magnitudes, ...] = ()  # the operator's MagCache tables, for step skipping
     encoding: Encoding = field(default_factory=Encoding)
     has_one_size: bool = False  # whether it generates only the frame size of `video`
@@ -116,14 +121,14 @@ class Family(LoraLookup):
     is_distilled: bool = False  # whether the denoiser samples in a few predefined steps without a LoRA
     warning: str | None = None  # shown to the operator at startup
     # The folders of networks that are not in `weights`, by network.
-    replaced: Mapping[str, Path] = field(default_factory=dict[str, Path])
+    replaced_folders: Mapping[str, Path] = field(default_factory=dict[str, Path])
     # The Hub names of those paths above that come from the Hub. A node downloads their tensors only if its stages use
     # them.
-    named: Mapping[Path, HubName] = field(default_factory=dict[Path, HubName])
+    hub_names: Mapping[Path, HubName] = field(default_factory=dict[Path, HubName])
     vae_budget: MemoryBudget | None = None  # the stage's memory budget for VAE tiles; None: it is measured on the device
 
     @property
-    def absent_fields(self) -> Mapping[str, str]:
+    def unsupported_fields(self) -> Mapping[str, str]:
         """Request fields that this model does not support, each with advice. They are refused, and not described to
         clients.
         """
@@ -203,39 +208,39 @@ class Family(LoraLookup):
             self.fetch_tiny_decoder()
 
     @property
-    def tiny_latents(self) -> TinyLatents | None:
+    def tiny_decoder_format(self) -> TinyLatents | None:
         """The kind of latents that a tiny decoder would read. None: the family cannot use one."""
         return None
 
     def fetch_tiny_decoder(self) -> Path:
         """Return the file of the tiny decoder, which is fetched if it is on the hub. Raises CheckpointError."""
         assert self.tiny_decoder is not None, "only families with one ask for it"
-        return self.tiny_decoder if (name := self.named.get(self.tiny_decoder)) is None else name.fetch([""])
+        return self.tiny_decoder if (name := self.hub_names.get(self.tiny_decoder)) is None else name.fetch([""])
 
     def pull_helpers(self, stage: str) -> None:
         """Fetch the helper models and the LoRAs that a stage computes with. Raises CheckpointError."""
-        for arg, user in HELPERS.items():
-            if user == stage and (name := self.named.get(getattr(self, arg))):
+        for arg, user in HELPER_MODEL_STAGES.items():
+            if user == stage and (name := self.hub_names.get(getattr(self, arg))):
                 fetch_model(name)
-        if stage == FLOW and self.flow_estimator is not None:
+        if stage == FLOW_STAGE and self.flow_estimator is not None:
             self.flow_estimator.fetch()
-        for file in self.lora_files.values() if self.named and stage.startswith(COMPONENTS) else ():
-            if name := self.named.get(file):
+        for file in self.lora_files.values() if self.hub_names and stage.startswith(COMPONENTS) else ():
+            if name := self.hub_names.get(file):
                 name.fetch([""])
 
     def hub_of(self, network: str) -> HubName | None:
         """Return the name of the folder on the hub from which a network is fetched when it is loaded, or None."""
-        return self.named.get(self.replaced[network]) if network in self.replaced else None
+        return self.hub_names.get(self.replaced_folders[network]) if network in self.replaced_folders else None
 
     def count_weights(self, name: str) -> int:
         """Count a network's parameters from the headers of its files."""
         return sum(map(math.prod, self.describe(name, self.folder_of(name)).shapes.values()))
 
-    def content_of(self, name: str) -> Content:
+    def content_of(self, name: str) -> NetworkContent:
         """Return what a network is made of, without fetching or reading its weights."""
         if (folder := self.folder_of(name)) is None:
-            return Content((RANDOM, self.name))
-        return Content(self.describe(name, folder).config, (self.file_of(name, folder),))
+            return NetworkContent((RANDOM_WEIGHTS, self.name))
+        return NetworkContent(self.describe(name, folder).config, (self.file_of(name, folder),))
 
     def quantized_bytes(self, name: str) -> int | None:
         """Return the size of a network that stays quantized in memory, or None."""
@@ -265,7 +270,7 @@ class Family(LoraLookup):
     @property
     def float8_fractions(self) -> Mapping[str, float]:
         """Each stage's size in float8, as a fraction of its size in bfloat16. Stages that do not shrink are left out."""
-        return IN_FLOAT8
+        return FLOAT8_FRACTIONS
 
     @property
     def offload_fractions(self) -> Mapping[str, float]:
@@ -304,7 +309,7 @@ class Family(LoraLookup):
         return True
 
     @property
-    def guides_in_rows(self) -> bool:
+    def batches_guidance(self) -> bool:
         """Whether both guidance passes run as one batch, so that neither can be skipped alone."""
         return False
 
@@ -314,14 +319,14 @@ class Family(LoraLookup):
 
     def sharing_error(self, stage: str) -> str | None:
         """Return why several processes cannot share a stage's work, or None."""
-        if stage in self.architecture.stages and self.architecture.stages[stage].shards:
+        if stage in self.architecture.stages and self.architecture.stages[stage].can_shard:
             return None
         return f"stage {stage} of {self.name} works in one process; leave placement_group_bundles out"
 
     @property
-    def division(self) -> Division:
+    def parallelism(self) -> ParallelConfig:
         """How the ranks of a sampling stage divide a step."""
-        return Division()
+        return ParallelConfig()
 
     @property
     def unshared_error(self) -> str | None:
@@ -350,14 +355,18 @@ class Family(LoraLookup):
 
     def hash_helpers(self) -> dict[str, str]:
         """Hash the files of the helper models. One on the hub counts by its commit, whatever this node has of it."""
-        named = {arg: str(self.named[folder]) for arg in (*HELPERS, "tiny_decoder") if (folder := getattr(self, arg)) in self.named}
+        named = {
+            arg: str(self.hub_names[folder])
+            for arg in (*HELPER_MODEL_STAGES, "tiny_decoder")
+            if (folder := getattr(self, arg)) in self.hub_names
+        }
         named |= {} if self.flow_estimator is None else {"flow_estimator": self.flow_estimator.name}
         return named | hash_files(self._helper_files())
 
     def _helper_files(self) -> list[tuple[str, Path]]:
-        folders: dict[str, Path | None] = {arg: getattr(self, arg) for arg in HELPERS}
-        files = [file for arg, folder in folders.items() if folder not in self.named for file in files_below(arg, folder, "")]
-        return files if self.tiny_decoder is None or self.tiny_decoder in self.named else [*files, ("tiny_decoder", self.tiny_decoder)]
+        folders: dict[str, Path | None] = {arg: getattr(self, arg) for arg in HELPER_MODEL_STAGES}
+        files = [file for arg, folder in folders.items() if folder not in self.hub_names for file in files_below(arg, folder, "")]
+        return files if self.tiny_decoder is None or self.tiny_decoder in self.hub_names else [*files, ("tiny_decoder", self.tiny_decoder)]
 
     def hashed_files(self) -> list[Path]:
         """Return the user's files that the fingerprint covers."""
@@ -381,11 +390,13 @@ class Family(LoraLookup):
     @property
     def lora_files(self) -> dict[str, Path]:
         """The files of all LoRAs by name, as they are now. One in `lora_folder` replaces one of the same name beside the weights."""
-        if "loras" in self.absent_fields:
+        if "loras" in self.unsupported_fields:
             return {}
         folders = [*([] if self.weights is None else [self.weights / "loras"]), *([] if self.lora_folder is None else [self.lora_folder])]
         files = (file for folder in folders for file in sorted(folder.glob("*.safetensors")))
-        found = {file.stem: file for file in files if file in self.named or file.parent not in self.named}  # the cache may hold others
+        found = {
+            file.stem: file for file in files if file in self.hub_names or file.parent not in self.hub_names
+        }  # the cache may hold others
         if (run := self.lora_run) is not None and any(half in found for half in run.halves):  # a step's folder may have one of a pair
             found = {half: file for half in run.halves if (file := run.folder / f"{half}.safetensors").is_file()} | found
         return found
@@ -407,7 +418,7 @@ class Family(LoraLookup):
 
     def folder_of(self, name: str) -> Path | None:
         """Return the folder that holds the network `name` (None: random weights)."""
-        return self.replaced.get(name, self.weights)
+        return self.replaced_folders.get(name, self.weights)
 
     def file_of(self, name: str, folder: Path) -> Path:
         """Return the file that exists in a folder when it holds the network `name`."""
@@ -415,7 +426,7 @@ class Family(LoraLookup):
 
     def networks_of(self, stage: str) -> tuple[str, ...]:
         """Return the networks that a stage loads from the family's folder, the required one first."""
-        if stage == FLOW and self.flow_estimator is not None:
+        if stage == FLOW_STAGE and self.flow_estimator is not None:
             return ()
         return self.architecture.stages[stage].networks if stage in self.architecture.stages else ()
 
@@ -423,7 +434,7 @@ class Family(LoraLookup):
         """Return whether there are weights for the network `name`."""
         return False
 
-    def describe(self, name: str, folder: Path | None) -> Description:
+    def describe(self, name: str, folder: Path | None) -> NetworkDescription:
         """Read the config and shapes of the network `name` in a folder. Raises CheckpointError when it is missing or damaged."""
         raise NotImplementedError
 
@@ -457,8 +468,8 @@ class Family(LoraLookup):
 
     @cached_property
     def missing_weights(self) -> Mapping[str, str]:
-        """What `REFINING` stages lack, and the way to get it. Stages that lack nothing are left out."""
-        required = {stage: self.networks_of(stage)[0] for stage in REFINING if stage in self.architecture.stages}
+        """What `REFINING_STAGES` stages lack, and the way to get it. Stages that lack nothing are left out."""
+        required = {stage: self.networks_of(stage)[0] for stage in REFINING_STAGES if stage in self.architecture.stages}
         return {
             stage: f"weights of {network}, which {self.name} lacks; train them, or name a folder that has them"
             for stage, network in required.items()

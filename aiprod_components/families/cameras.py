@@ -9,38 +9,38 @@ from aiprod_components.models.text.video_vocabulary import terms
 
 # Each camera move, with the id of its entry in `video_vocabulary.toml`, which lists the phrases that describe the
 # move.
-MOVES = {"dolly_in": 9, "dolly_out": 10, "dolly_left": 11, "dolly_right": 12, "jib_up": 21, "jib_down": 22, "static": 37}
-AMBIGUOUS = ("push", "pull")  # verbs that need not mean the camera: "she pulls back the curtain"
+CAMERA_MOVES = {"dolly_in": 9, "dolly_out": 10, "dolly_left": 11, "dolly_right": 12, "jib_up": 21, "jib_down": 22, "static": 37}
+AMBIGUOUS_VERBS = ("push", "pull")  # verbs that need not mean the camera: "she pulls back the curtain"
 
 
 def move_in_name(name: str) -> str | None:
     """Return the camera move that a LoRA's file name contains, as in ltx-2-19b-lora-camera-control-dolly-in."""
     plain = re.sub(r"\W", "_", name.lower())
-    return next((move for move in MOVES if f"camera_control_{move}" in plain), None)
+    return next((move for move in CAMERA_MOVES if f"camera_control_{move}" in plain), None)
 
 
 def usual_phrases(move: str) -> list[str]:
     """Return the phrases that describe a move in the video vocabulary, without those that begin with an ambiguous verb."""
-    return [alias for alias in terms()[MOVES[move]] if not alias.startswith(AMBIGUOUS)]
+    return [alias for alias in terms()[CAMERA_MOVES[move]] if not alias.startswith(AMBIGUOUS_VERBS)]
 
 
-def searchable(phrases: Iterable[str]) -> tuple[str, ...]:
-    """Normalize phrases so that they can be searched for in a prompt that `spaced` has normalized.
+def normalize_phrases(phrases: Iterable[str]) -> tuple[str, ...]:
+    """Normalize phrases so that they can be searched for in a prompt that `normalize_text` has normalized.
 
     Phrases in Latin script keep a space at each end, so they match only whole words. Other scripts may have no spaces
     between words.
     """
-    forms = [form for form in map(_spaced_phrase, phrases) if form.strip()]
+    forms = [form for form in map(_normalize_phrase, phrases) if form.strip()]
     return tuple(form if unicodedata.name(form[1], "").startswith("LATIN") else form.strip() for form in forms)
 
 
 @cache
-def _spaced_phrase(phrase: str) -> str:
+def _normalize_phrase(phrase: str) -> str:
     """Return `spaced(phrase)`, cached. Phrases repeat across families; prompts are not cached."""
-    return spaced(phrase)
+    return normalize_text(phrase)
 
 
-def spaced(text: str) -> str:
+def normalize_text(text: str) -> str:
     """Normalize a text: fold its case, drop hyphens, and put spaces around each word and punctuation mark."""
     plain = re.sub(r"[_-]", " ", unicodedata.normalize("NFKC", text).casefold().replace("i\u0307", "i"))
     apart = "".join(each if unicodedata.category(each)[0] in "LMN" else f" {each} " for each in plain)

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from aiprod_components.models.checkpoint import Layers
 
 
-class Description(NamedTuple):
+class NetworkDescription(NamedTuple):
     """A network's config and the shapes of its weights, which are empty for random weights."""
 
     config: Mapping[str, Any]
@@ -39,11 +39,11 @@ class Component:
     def exists(self, name: str, folder: Path | None) -> bool:
         return self.config is not None if folder is None else (folder / f"{name}.safetensors").is_file()
 
-    def describe(self, name: str, folder: Path | None) -> Description:
+    def describe(self, name: str, folder: Path | None) -> NetworkDescription:
         """Read config and shapes. Raises CheckpointError when they are missing or damaged."""
         if folder is None:
-            return Description({} if self.config is None else asdict(self.config), {})
-        return Description(asdict(self._config_in(name, folder)), shapes_in(folder / f"{name}.safetensors"))
+            return NetworkDescription({} if self.config is None else asdict(self.config), {})
+        return NetworkDescription(asdict(self._config_in(name, folder)), shapes_in(folder / f"{name}.safetensors"))
 
     def load(self, name: str, folder: Path | None, *, narrowed: "Layers | None" = None) -> "nn.Module":
         """Load the network for inference. `narrowed` is passed on to `load_model`.

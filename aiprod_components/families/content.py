@@ -8,15 +8,15 @@ from aiprod_components.files.digests import digests_of_files
 
 
 @dataclass(frozen=True)
-class Content:
-    """What identifies a network's weights: its local `files`, and other `facts`, such as its config or the Hub's file hashes."""
+class NetworkContent:
+    """What identifies a network's weights: its local `files`, and other `metadata`, such as its config or the Hub's file hashes."""
 
-    facts: object
+    metadata: object
     files: tuple[Path, ...] = ()
 
-    def equals(self, other: "Content", *, is_exact: bool) -> bool:
-        """Return whether facts and files are equal. Files are compared by sampled blocks, or with `is_exact` by all their bytes."""
-        if self.facts != other.facts or len(self.files) != len(other.files):
+    def equals(self, other: "NetworkContent", *, is_exact: bool) -> bool:
+        """Return whether metadata and files are equal. Files are compared by sampled blocks, or with `is_exact` by all their bytes."""
+        if self.metadata != other.metadata or len(self.files) != len(other.files):
             return False
         pairs = [pair for pair in zip(self.files, other.files, strict=True) if not Path.samefile(*pair)]
         if any(mine.stat().st_size != theirs.stat().st_size for mine, theirs in pairs):

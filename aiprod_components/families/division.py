@@ -9,11 +9,11 @@ from dataclasses import dataclass
 from aiprod_components.families.options import AUTO
 
 # The values of the option `parallel`, besides `auto`: split the tokens, the guidance passes, or both.
-SEQUENCE, GUIDANCE, BOTH = "sequence", "guidance", "both"
+SEQUENCE_PARALLEL, GUIDANCE_PARALLEL, BOTH_PARALLEL = "sequence", "guidance", "both"
 
 
 @dataclass(frozen=True)
-class Division:
+class ParallelConfig:
     """A parallelism setting, and the number of attention heads that limits it.
 
     `parallel` says what the ranks split. Splitting tokens needs a number of ranks that divides `heads`. `auto` splits the
@@ -21,12 +21,12 @@ class Division:
     `heads`. With `heads` 0 (unknown), any number of ranks is accepted.
     """
 
-    parallel: str = SEQUENCE
+    parallel: str = SEQUENCE_PARALLEL
     heads: int = 0
 
     def can_split_tokens(self, ranks: int) -> bool:
         """Return whether this many ranks can split the tokens of one pass."""
-        return ranks == 1 or (self.parallel != GUIDANCE and self.heads % ranks == 0)
+        return ranks == 1 or (self.parallel != GUIDANCE_PARALLEL and self.heads % ranks == 0)
 
     def divides_passes(self, ranks: int) -> bool:
         """Return whether this many ranks form two halves, one for each guidance pass."""
@@ -34,19 +34,19 @@ class Division:
             return False
         if self.parallel == AUTO:
             return not self.can_split_tokens(ranks) and self.can_split_tokens(ranks // 2)
-        return self.parallel != SEQUENCE
+        return self.parallel != SEQUENCE_PARALLEL
 
-    def ranks_of_pair(self, ranks: int) -> int:
+    def ranks_per_guided_pass(self, ranks: int) -> int:
         """Return how many ranks compute each of the two passes of a guided step."""
         return ranks // 2 if self.divides_passes(ranks) else ranks
 
-    def ranks_of_single(self, ranks: int) -> int:
+    def ranks_per_unguided_pass(self, ranks: int) -> int:
         """Return how many ranks split an unguided step's only pass. If that is half of them, both halves compute the
         same.
         """
-        return ranks if self.can_split_tokens(ranks) else self.ranks_of_pair(ranks)
+        return ranks if self.can_split_tokens(ranks) else self.ranks_per_guided_pass(ranks)
 
-    def takes(self, ranks: int) -> bool:
+    def allows_ranks(self, ranks: int) -> bool:
         """Return whether a group may have this many ranks."""
-        needs_halves = self.parallel in (GUIDANCE, BOTH)
-        return self.can_split_tokens(self.ranks_of_pair(ranks)) and (self.divides_passes(ranks) or not needs_halves)
+        needs_halves = self.parallel in (GUIDANCE_PARALLEL, BOTH_PARALLEL)
+        return self.can_split_tokens(self.ranks_per_guided_pass(ranks)) and (self.divides_passes(ranks) or not needs_halves)

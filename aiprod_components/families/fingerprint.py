@@ -17,26 +17,26 @@ from typing import Any
 from aiprod_components.files.digests import Stamp, digest_of_file, digests_of_files
 from aiprod_components.models.tensor_file import LONGEST_HEADER
 
-CODE = Path(__file__).parents[1]  # the folder of the package `aiprod_components`
+CODE_FOLDER = Path(__file__).parents[1]  # the folder of the package `aiprod_components`
 # Folders that the code's hash leaves out. They only provide calls and weights, which are hashed themselves.
 NOT_EXECUTED_BY_STAGES = ("miniature", "pipelines")
 # The packages whose versions can change a result.
 PACKAGES = ("torch", "numpy", "transformers", "tokenizers", "av", "pillow", "diffusers", "ftfy")
 # Bytes, for `sample_of_file`: max size that is hashed whole, size of a sampled block, and stride between blocks.
-WHOLE, BLOCK, STRIDE = 16 << 20, 4 << 10, 2 << 20
-READERS = 16  # threads that read the sampled blocks of a file
+MAX_UNSAMPLED_BYTES, SAMPLE_BYTES, MAX_STRIDE_BYTES = 16 << 20, 4 << 10, 2 << 20
+READER_THREADS = 16  # threads that read the sampled blocks of a file
 
-Files = Iterable[tuple[str, Path]]  # pairs of a name that is equal on all machines, and the local path
+NamedFiles = Iterable[tuple[str, Path]]  # pairs of a name that is equal on all machines, and the local path
 
 
-def fingerprint_of(tables: dict[str, Any], files: Files) -> str:
+def fingerprint_of(tables: dict[str, Any], files: NamedFiles) -> str:
     """Hash `tables` (a family's settings, as JSON data), the full content of its files, our code and the package versions."""
     versions = {package: _version_of(package) for package in PACKAGES}
     contents = sorted(hash_files(files).items())
-    return hashlib.sha256(json.dumps([tables, versions, digest_of_code(CODE), contents], sort_keys=True).encode()).hexdigest()
+    return hashlib.sha256(json.dumps([tables, versions, digest_of_code(CODE_FOLDER), contents], sort_keys=True).encode()).hexdigest()
 
 
-def hash_files(files: Files) -> dict[str, str]:
+def hash_files(files: NamedFiles) -> dict[str, str]:
     """Return the SHA-256 of each file by its name."""
     named = dict(files)
     return dict(zip(named, digests_of_files(list(named.values())), strict=True))
@@ -58,7 +58,7 @@ def files_below(kind: str, folder: Path | None, *endings: str) -> Iterator[tuple
         yield from ((f"{kind}/{file.relative_to(folder).as_posix()}", file) for file in files)
 
 
-def files_of_package(name: str) -> Files:
+def files_of_package(name: str) -> NamedFiles:
     """Return the Python files of a top-level package or module, without importing it; none if it is not installed."""
     try:
         found = find_spec(name)
@@ -79,25 +79,25 @@ def sample_of_file(file: Path) -> str:
     of 4 KiB from all over it. Stored keys are made of this hash, so it must not change.
     """
     stamp = Stamp.of(file)
-    return digest_of_file(file) if stamp.size <= WHOLE else _sample(file.resolve(), stamp)
+    return digest_of_file(file) if stamp.size <= MAX_UNSAMPLED_BYTES else _sample(file.resolve(), stamp)
 
 
 @cache
 def _sample(file: Path, stamp: Stamp) -> str:
     size = stamp.size
     header, tensors = _read_header(file, size)
-    offsets = sorted({*range(0, size, min(size // (WHOLE // BLOCK), STRIDE)), *tensors, size - BLOCK})
+    offsets = sorted({*range(0, size, min(size // (MAX_UNSAMPLED_BYTES // SAMPLE_BYTES), MAX_STRIDE_BYTES)), *tensors, size - SAMPLE_BYTES})
 
     def read(reader: int) -> bytes:
         digest = hashlib.sha256()
         with file.open("rb", buffering=0) as content:
-            for offset in offsets[reader::READERS]:
+            for offset in offsets[reader::READER_THREADS]:
                 content.seek(offset)
-                digest.update(content.read(BLOCK))
+                digest.update(content.read(SAMPLE_BYTES))
         return digest.digest()
 
-    with ThreadPoolExecutor(READERS) as readers:  # parallel reads hide the latency of a network disk
-        return hashlib.sha256(b"".join([str(size).encode(), header, *readers.map(read, range(READERS))])).hexdigest()
+    with ThreadPoolExecutor(READER_THREADS) as readers:  # parallel reads hide the latency of a network disk
+        return hashlib.sha256(b"".join([str(size).encode(), header, *readers.map(read, range(READER_THREADS))])).hexdigest()
 
 
 def _read_header(file: Path, size: int) -> tuple[bytes, list[int]]:

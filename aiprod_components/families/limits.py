@@ -34,7 +34,7 @@ class Limits:
                 f"width x height must be at most {self.max_pixels} pixels, got {video.width}x{video.height}", field="width"
             )
 
-    def takes_size(self, video: VideoShape) -> bool:
+    def allows_size(self, video: VideoShape) -> bool:
         """Return whether height and width are within the limits."""
         sides = (video.height, video.width)
         return self.min_side <= min(sides) and max(sides) <= self.max_side and video.height * video.width <= self.max_pixels

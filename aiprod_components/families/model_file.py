@@ -30,7 +30,7 @@ TOKENIZER_FILES = (
 )
 
 
-def _falling(sigmas: tuple[float, ...]) -> tuple[float, ...]:
+def _validate_sigmas(sigmas: tuple[float, ...]) -> tuple[float, ...]:
     """Validate a schedule of noise levels. Raises ValueError, which pydantic expects of a validator."""
     try:
         return explicit(sigmas)
@@ -38,7 +38,7 @@ def _falling(sigmas: tuple[float, ...]) -> tuple[float, ...]:
         raise ValueError(error.predicate) from error
 
 
-Sigmas = Annotated[tuple[float, ...], AfterValidator(_falling)]
+Sigmas = Annotated[tuple[float, ...], AfterValidator(_validate_sigmas)]
 PositiveFloat = Annotated[float, Field(gt=0, allow_inf_nan=False)]
 
 

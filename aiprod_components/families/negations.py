@@ -26,11 +26,11 @@ OTHER_SCRIPTS = """
 இல்லை இல்லாமல் வேண்டாம் లేదు లేకుండా వద్దు ಇಲ್ಲ ಬೇಡ ഇല്ല വേണ്ട නැත නෑ 안 말고 금지
 """
 # These negations are also common words in English or another language, so they count only right next to the phrase.
-ALSO_OTHER_WORDS = "ba chan dim ei gun hindi mai mana net ní non nun ora pa sem sense sin sine stop stops tak"
-ONLY_NEXT_TO = frozenset(ALSO_OTHER_WORDS.split())
-WORDS = frozenset((ENGLISH + OTHER_LATIN + OTHER_SCRIPTS).split())
+AMBIGUOUS_WORDS = "ba chan dim ei gun hindi mai mana net ní non nun ora pa sem sense sin sine stop stops tak"
+ADJACENT_NEGATIONS = frozenset(AMBIGUOUS_WORDS.split())
+NEGATIONS = frozenset((ENGLISH + OTHER_LATIN + OTHER_SCRIPTS).split())
 # Negations that are not single words: English n't, French n', and scripts without spaces.
-JOINED = re.compile(
+NEGATION_PATTERN = re.compile(
     r"n ['’] t | n ['’] | instead of | rather than "
     r"|不|没|沒|无|無|禁止|避免|勿|别|別|唔|冇|ない|なし|なく|せず|ません|않|없|하지 마|ไม่|ห้าม|ບໍ່|មិន|គ្មាន|မပါ"
 )
@@ -38,10 +38,10 @@ JOINED = re.compile(
 
 def find_negation(before: str, after: str) -> str | None:
     """Return a word that may negate the phrase between `before` and `after`, or None. Both texts are normalized by
-    `cameras.spaced`.
+    `cameras.normalize_text`.
     """
-    if joined := JOINED.search(f" {before} {after} "):
+    if joined := NEGATION_PATTERN.search(f" {before} {after} "):
         return joined[0].strip().replace(" ' ", "'")
     earlier, later = before.split(), after.split()
-    near = (word for word in (*earlier[-2:], *later[:1]) if word in ONLY_NEXT_TO)
-    return next((word for word in (*earlier, *later) if word in WORDS), None) or next(near, None)
+    near = (word for word in (*earlier[-2:], *later[:1]) if word in ADJACENT_NEGATIONS)
+    return next((word for word in (*earlier, *later) if word in NEGATIONS), None) or next(near, None)

@@ -15,19 +15,19 @@ from aiprod_components.files.written_values import BOOLEAN_WORDS
 
 # Values of the option `precision`.
 FLOAT8 = "float8"  # weights are stored in float8 with a scale per row, and upcast for each call
-PRODUCTS = "float8_products"  # the transformer's matrix products run in float8 too
+FLOAT8_PRODUCTS = "float8_products"  # the transformer's matrix products run in float8 too
 # `auto` lets AIPROD choose an option's value. `offload: group` keeps weights in RAM, and copies them to the GPU as
 # needed.
-AUTO, GROUP = "auto", "group"
+AUTO, GROUP_OFFLOAD = "auto", "group"
 # `offload: conditioning` offloads only what a video needs once: the text encoder, and the layers that read only noise
 # levels.
-CONDITIONING = "conditioning"
+CONDITIONING_OFFLOAD = "conditioning"
 # Each stage's default size in float8, as a fraction of its size in bfloat16. Stages that do not shrink are left out.
-IN_FLOAT8: Mapping[str, float] = {"text_encoder": 0.65, "denoiser": 0.5, "refiner": 0.5}
+FLOAT8_FRACTIONS: Mapping[str, float] = {"text_encoder": 0.65, "denoiser": 0.5, "refiner": 0.5}
 
 
 @dataclass(frozen=True)
-class Saving:
+class MemorySaving:
     """An option that saves memory, and the stages that it helps."""
 
     option: str
@@ -42,7 +42,7 @@ class Saving:
 class Options:
     """The options of a family. Subclasses raise ConfigError for values that they cannot take."""
 
-    on_the_hub: ClassVar[tuple[str, ...]] = ()  # the options whose values may name something on the Hugging Face Hub
+    hub_options: ClassVar[tuple[str, ...]] = ()  # the options whose values may name something on the Hugging Face Hub
 
     @classmethod
     def names(cls) -> tuple[str, ...]:
@@ -57,7 +57,7 @@ class Options:
     def can_offload(self) -> bool:
         """Whether `offload: group` could be turned on: it is off now, and is compatible with the other options."""
         try:
-            return "offload" in self.names() and self.changed(offload=GROUP) != self
+            return "offload" in self.names() and self.changed(offload=GROUP_OFFLOAD) != self
         except ConfigError:
             return False
 
@@ -68,7 +68,7 @@ class Options:
         """Return the options that a loaded network depends on. Models share it only where they agree."""
         return self
 
-    def savings(self) -> list[Saving]:
+    def savings(self) -> list[MemorySaving]:
         """Return the options that would reduce the family's memory.
 
         No two help the same stage, and each works on every CUDA GPU on which the present options do.
@@ -80,7 +80,7 @@ class Options:
         return None
 
 
-def word_lack_of_bfloat16(precision: str, gpu: str, *, way_out: str) -> str:
+def describe_missing_bfloat16(precision: str, gpu: str, *, way_out: str) -> str:
     """Return the error message for a precision that needs bfloat16, on a GPU that lacks it."""
     problem = f"precision {precision} needs attention in bfloat16, which the {gpu} lacks"
     return f"{problem}; {way_out}, or use a card of compute capability 8.0 or later, such as an L4 or an RTX 3060"

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 
 from aiprod_components.errors import CheckpointError, checkpoint_errors
 from aiprod_components.families.base import Family
-from aiprod_components.families.components import Description
+from aiprod_components.families.components import NetworkDescription
 from aiprod_components.hub.repositories import find_name
 from aiprod_components.models.tensor_file import copy_errors
 
@@ -40,7 +40,7 @@ def with_weights(family: F, stage: str, folder: Path) -> F:
         for name in found:
             own = family.describe(name, family.folder_of(name))
             _check_same_network(family.describe(name, folder), own, file=family.file_of(name, folder))
-    return replace(family, replaced={**family.replaced, **dict.fromkeys(found, folder)})
+    return replace(family, replaced_folders={**family.replaced_folders, **dict.fromkeys(found, folder)})
 
 
 def fetch_stage_weights(family: Family, stage: str, weights: str) -> Path:
@@ -51,7 +51,7 @@ def fetch_stage_weights(family: Family, stage: str, weights: str) -> Path:
     return name.fetch([file for file in name.sizes if re.split("[/.]", file)[0] in networks and file.endswith((".json", ".safetensors"))])
 
 
-def _check_same_network(given: Description, own: Description, *, file: Path) -> None:
+def _check_same_network(given: NetworkDescription, own: NetworkDescription, *, file: Path) -> None:
     shapes = (given.shapes, own.shapes) if given.shapes and own.shapes else ({}, {})
     if error := _difference(given.config, own.config, say=_short) or _difference(*shapes, say=_size):
         raise CheckpointError(

@@ -18,9 +18,9 @@ from aiprod_components.values import VideoShape
 
 F = TypeVar("F")
 
-LATENTS = "latents"  # the key of the video latents in the dict that `Codec.encode_clip` returns
-NOTHING_GIVEN: Mapping[str, Tensor] = {}  # an empty mapping, as a default argument
-ALL_LEVELS = (0.0, 1.0)  # the whole range of noise levels
+LATENTS_KEY = "latents"  # the key of the video latents in the dict that `Codec.encode_clip` returns
+NO_EXTRA_INPUTS: Mapping[str, Tensor] = {}  # an empty mapping, as a default argument
+ALL_NOISE_LEVELS = (0.0, 1.0)  # the whole range of noise levels
 
 
 @dataclass(frozen=True)
@@ -48,12 +48,12 @@ class TrainedNetwork(Protocol):
         video: VideoShape,
         reference: Float[Tensor, "B C T h w"] | None,
         sound: Float[Tensor, "B L C"] | None = None,
-        given: Mapping[str, Tensor] = NOTHING_GIVEN,
+        extra_inputs: Mapping[str, Tensor] = NO_EXTRA_INPUTS,
     ) -> Float[Tensor, "B N C"]:
         """Return the predicted velocity of each token of `noisy`, whose noise levels are `levels`.
 
         `reference` holds the clean latents of a reference video, for which nothing is predicted. `sound` holds audio tokens,
-        at the highest of each clip's `levels`; their velocities follow the video's in the result. `given` holds the tensors
+        at the highest of each clip's `levels`; their velocities follow the video's in the result. `extra_inputs` holds the tensors
         other than the latents that the architecture's `Codec` has made of the clips.
         """
         ...
@@ -63,7 +63,7 @@ class Codec(Protocol):
     """Converts clips and captions to what a `TrainedNetwork` takes."""
 
     def encode_clip(self, pixels: UInt8[Tensor, "1 T H W 3"], video: VideoShape) -> dict[str, Tensor]:
-        """Return the `LATENTS` in the family's grid, and by other names whatever else the network needs of the clip."""
+        """Return the `LATENTS_KEY` in the family's grid, and by other names whatever else the network needs of the clip."""
         ...
 
     def encode_prompt(self, text: str) -> PromptEmbeds: ...
@@ -82,7 +82,7 @@ class Expert(Generic[F]):
 
     family: F
     noise: str | None = None
-    levels: tuple[float, float] = ALL_LEVELS
+    levels: tuple[float, float] = ALL_NOISE_LEVELS
 
     @property
     def label(self) -> str:
@@ -95,14 +95,14 @@ class Expert(Generic[F]):
 
 @dataclass(frozen=True)
 class Defaults:
-    """The default settings of a run, chosen for a large model. Each clip is seen `steps_a_clip` times, within a min and
+    """The default settings of a run, chosen for a large model. Each clip is seen `repeats_per_clip` times, within a min and
     a max number of steps.
     """
 
     learning_rate: float = 1e-4
     rank: int = 32
     batch: int = 1
-    steps_a_clip: int = 80
+    repeats_per_clip: int = 80
     min_steps: int = 1000
     max_steps: int = 4000
     checkpointing: bool = True
@@ -113,7 +113,7 @@ class Defaults:
     ordinary_prompts: tuple[str, ...] = ()  # that the model follows without a LoRA (empty: scenes of the real world)
 
     def steps(self, clips: int, *, batch: float) -> int:
-        return min(max(int(self.steps_a_clip * clips / batch), self.min_steps), self.max_steps)
+        return min(max(int(self.repeats_per_clip * clips / batch), self.min_steps), self.max_steps)
 
 
 @dataclass(frozen=True)

@@ -4,10 +4,10 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
 from aiprod_components.families.base import Family
-from aiprod_components.families.options import CONDITIONING, FLOAT8, GROUP, PRODUCTS
+from aiprod_components.families.options import CONDITIONING_OFFLOAD, FLOAT8, FLOAT8_PRODUCTS, GROUP_OFFLOAD
 from aiprod_components.stage_table import SAMPLING_STAGES
 
-BYTES = 2  # bytes per parameter in bfloat16
+BYTES_PER_PARAMETER = 2  # bytes per parameter in bfloat16
 
 
 @dataclass(frozen=True, eq=False)
@@ -22,7 +22,7 @@ class StageNetwork:
         """Return whether this and `other` can use the same loaded network. With `is_exact`, every byte of their files
         is compared.
         """
-        if not isinstance(other, StageNetwork) or self.name != other.name or self._form() != other._form():
+        if not isinstance(other, StageNetwork) or self.name != other.name or self._sharing_key() != other._sharing_key():
             return False
         if is_exact and other.family.seen_files.find_changed():  # its files have changed since it was loaded
             return False
@@ -30,11 +30,11 @@ class StageNetwork:
             return True
         return self.family.content_of(self.name).equals(other.family.content_of(self.name), is_exact=is_exact)
 
-    def _form(self) -> object:
+    def _sharing_key(self) -> object:
         """Return what must be equal, besides the weights, for two stages to share a loaded network."""
         architecture = self.family.architecture
-        form = architecture.stages[self.stage].form(self.family)
-        return architecture.name, form, self.family.options.of_network(self.name)
+        modification = architecture.stages[self.stage].modification(self.family)
+        return architecture.name, modification, self.family.options.of_network(self.name)
 
     def _origin(self) -> object:
         """Return where the weights come from. Networks of equal origin need no comparison of their files."""
@@ -42,7 +42,7 @@ class StageNetwork:
 
     def weight_bytes(self) -> int:
         """Return the network's size in bfloat16, or its quantized size if it is quantized."""
-        return self.family.quantized_bytes(self.name) or BYTES * self.family.count_weights(self.name)
+        return self.family.quantized_bytes(self.name) or BYTES_PER_PARAMETER * self.family.count_weights(self.name)
 
     def resident_bytes(self) -> float:
         """Estimate the bytes of this network that are on the GPU, with the family's precision and offloading."""
@@ -107,20 +107,20 @@ def stored_fractions(family: Family) -> Mapping[str, float]:
     """Return each stage's size in the family's precision, as a fraction of bfloat16. Stages that do not shrink are left
     out.
     """
-    return family.float8_fractions if getattr(family.options, "precision", None) in (FLOAT8, PRODUCTS) else {}
+    return family.float8_fractions if getattr(family.options, "precision", None) in (FLOAT8, FLOAT8_PRODUCTS) else {}
 
 
 def resident_fractions(family: Family) -> Mapping[str, float]:
     """Return the fraction of each offloaded stage's weights that is on the GPU at a time."""
     offload = getattr(family.options, "offload", None)
-    if offload == CONDITIONING:
+    if offload == CONDITIONING_OFFLOAD:
         return {"text_encoder": family.offload_fractions["text_encoder"], "denoiser": 1 - family.precomputed_fraction}
-    return family.offload_fractions if offload == GROUP else {}
+    return family.offload_fractions if offload == GROUP_OFFLOAD else {}
 
 
 def is_streamed(family: Family, stage: str) -> bool:
     """Return whether a stage's weights are copied to the GPU in every pass."""
-    return stage in resident_fractions(family) and (stage == "text_encoder" or getattr(family.options, "offload", None) == GROUP)
+    return stage in resident_fractions(family) and (stage == "text_encoder" or getattr(family.options, "offload", None) == GROUP_OFFLOAD)
 
 
 def resident_bytes(family: Family, stage: str) -> float:

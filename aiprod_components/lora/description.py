@@ -17,7 +17,7 @@ from pydantic import BaseModel, Field, ValidationError
 from aiprod_components.calls.sampling import EVALUATIONS_PER_STEP, NATIVE_SAMPLERS, LoraUse
 from aiprod_components.diffusion.schedulers import check_sigmas
 from aiprod_components.errors import CheckpointError, FileChangingError, InvalidRequestError, LoraChangingError
-from aiprod_components.families.cameras import MOVES, move_in_name, searchable, usual_phrases
+from aiprod_components.families.cameras import CAMERA_MOVES, move_in_name, normalize_phrases, usual_phrases
 from aiprod_components.families.ranges import FlowShift, NoiseLevel, Scale
 from aiprod_components.files.digests import digest_of_file
 from aiprod_components.files.written_values import matching
@@ -139,8 +139,8 @@ def describe_lora(file: Path, *, family: str, weights: Mapping[str, Shapes], rea
     lora = LoraFile(file.stem, file, stages or wished, metadata.get("control"), downscale, fault, taken_for)
     noise = _stated_noise(metadata, layout)
     camera = metadata.get("camera", move_in_name(file.stem))
-    if camera in MOVES and lora.control is None:
-        lora = replace(lora, camera=camera, phrases=searchable(metadata.get("phrases", "").splitlines() or usual_phrases(camera)))
+    if camera in CAMERA_MOVES and lora.control is None:
+        lora = replace(lora, camera=camera, phrases=normalize_phrases(metadata.get("phrases", "").splitlines() or usual_phrases(camera)))
     return replace(
         lora,
         needs=tuple(filter(None, metadata.get("needs", "").split(LIST_SEPARATOR))),
@@ -251,8 +251,8 @@ def _error(metadata: Mapping[str, str], *, family: str, components: Mapping[str,
         return f"its control is {unknown[0]}; the controls are {', '.join(CONTROL_NAMES)}"
     if control is not None and component != "denoiser":
         return f"it takes a reference video, and changes {component}; only stage 1 looks at one"
-    if metadata.get("camera", "static") not in MOVES:
-        return f"its camera is {metadata['camera']}; the moves are {', '.join(MOVES)}"
+    if metadata.get("camera", "static") not in CAMERA_MOVES:
+        return f"its camera is {metadata['camera']}; the moves are {', '.join(CAMERA_MOVES)}"
     if _downscale(metadata) not in ("1", "2", "4"):
         return f"its downscale is {_downscale(metadata)}; it must be 1, 2 or 4"
     return None

@@ -41,7 +41,7 @@ class LoraLookup:
     name: str
     weights: Path | None  # the folder of the model's weights, if it has one
     lora_folder: Path | None  # a folder with further LoRAs
-    named: Mapping[Path, HubName]  # the hub's name for each local file that stands for a LoRA on the hub
+    hub_names: Mapping[Path, HubName]  # the hub's name for each local file that stands for a LoRA on the hub
 
     @property
     def lora_files(self) -> dict[str, Path]:
@@ -102,7 +102,7 @@ class LoraLookup:
             lora = describe_lora(file, family=self.lora_family, weights=self._lora_targets, read_layout=self.read_lora)
             if lora.changing and known is not None and known[1].fault is None:
                 lora = replace(known[1], changing=lora.changing)  # so that requests for its control or camera still find it, and wait
-            known = self._described[file] = stamp, replace(lora, origin=self.named.get(file))
+            known = self._described[file] = stamp, replace(lora, origin=self.hub_names.get(file))
         return known[1]
 
     @cached_property

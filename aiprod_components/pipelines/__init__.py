@@ -79,7 +79,7 @@ def default_pipeline(family: Family) -> str:
 
 def fields_of(pipeline: str, family: Family | None = None) -> dict[str, FieldInfo]:
     """Return the fields that a request of this pipeline may have, for one family or for any."""
-    absent = {} if family is None else PIPELINES[pipeline].absent_fields(family)
+    absent = {} if family is None else PIPELINES[pipeline].unsupported_fields(family)
     return {name: info for name, info in PIPELINES[pipeline].model_fields.items() if name not in absent}
 
 
@@ -203,7 +203,7 @@ def parse_request(record: dict[str, Any], *, family: Family) -> VideoRequest:
     _, pipeline = choose_pipeline(family.name, named=record.get("pipeline"), fields=record.keys(), families={family.name: family})
     known = fields_of(pipeline, family)
     if unknown := [name for name in record if name not in known]:
-        raise unknown_field_error(unknown[0], known=list(known), absent=PIPELINES[pipeline].absent_fields(family))
+        raise unknown_field_error(unknown[0], known=list(known), absent=PIPELINES[pipeline].unsupported_fields(family))
     made = ["image"] if record.get("first_frame_model") else []
     if missing := PIPELINES[pipeline].required_fields(family).difference(record, made):
         raise missing_fields(sorted(missing))

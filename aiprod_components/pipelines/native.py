@@ -91,7 +91,7 @@ class Native(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=True
         two.
         """
         required = super().required_fields(family)
-        return required if "reference_videos" in family.absent_fields else required - {"reference_images"}
+        return required if "reference_videos" in family.unsupported_fields else required - {"reference_images"}
 
     @property
     def _is_guided(self) -> bool:

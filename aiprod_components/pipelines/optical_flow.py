@@ -43,7 +43,7 @@ class OpticalFlow(AsMp4, frozen=True):
         return {} if own is None else asdict(own)
 
     @classmethod
-    def absent_fields(cls, family: Family) -> Mapping[str, str]:
+    def unsupported_fields(cls, family: Family) -> Mapping[str, str]:
         return {}  # no field is refused: even a model that takes no reference video can estimate its flow
 
     @classmethod

@@ -33,8 +33,8 @@ class TinyDecoderRunner:
 
     def __init__(self, family: Family, *, device: torch.device) -> None:
         """Load the family's tiny decoder. Raises CheckpointError."""
-        assert family.tiny_latents is not None, "other families refuse the arg"
-        network = read_tiny_decoder(family.fetch_tiny_decoder(), family.tiny_latents)
+        assert family.tiny_decoder_format is not None, "other families refuse the arg"
+        network = read_tiny_decoder(family.fetch_tiny_decoder(), family.tiny_decoder_format)
         self._dtype = torch.float32 if device.type == "cpu" else torch.float16
         self._network = network.to(device, self._dtype)
         self._network.to(memory_format=torch.channels_last)  # pyright: ignore[reportCallIssue]  # missing in torch's stubs

@@ -14,7 +14,7 @@ import yaml
 
 from aiprod.cli.serving.local_server import Server
 from aiprod.default_config import DEFAULT_CONFIG
-from aiprod_components.architectures import ADDED
+from aiprod_components.architectures import EXTRA_ARCHITECTURE_VARIABLE
 from benchmarks.control_plane.costs import database_server
 from benchmarks.scaling.simulated_gpus import NAME, RECORD, STAGES, TIMES
 from benchmarks.simulated_server import api_application, family_application, shared_application, simulated_server
@@ -54,7 +54,7 @@ class Simulated:
 @contextmanager
 def server_with_keys(database: str, *, denoisers: int, dispatchers: int, slots: int, **api_args: Any) -> Iterator[Simulated]:
     """Serve so many simulated denoisers, and the other stages in one shared process."""
-    os.environ[ADDED] = RECORD
+    os.environ[EXTRA_ARCHITECTURE_VARIABLE] = RECORD
     with tempfile.TemporaryDirectory() as scratch, ExitStack() as held:
         folder = Path(scratch)
         times = {stage: {"seconds_per_call": CALL_SECONDS} for stage in STAGES} | {"denoiser": {"seconds_per_unit": TOKEN_SECONDS}}

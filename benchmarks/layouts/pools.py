@@ -29,7 +29,7 @@ from aiprod.capacity.simulation.scenario import ReplicaLimits, Scenario, work_of
 from aiprod.capacity.simulation.simulator import simulate
 from aiprod.capacity.timing.times import Hop, StageTime, Times
 from aiprod.capacity.traffic import Bursts, Traffic
-from aiprod_components.architectures import ADDED, make_family
+from aiprod_components.architectures import EXTRA_ARCHITECTURE_VARIABLE, make_family
 from aiprod_components.files.written_values import read_model
 from benchmarks.measuring import RESULTS, ROOT, circumstances, measured, table, write_part
 from benchmarks.scaling.capacity import EXAMPLES, send_traffic
@@ -79,7 +79,7 @@ def main() -> None:
     if options.part == "times":
         GPU_TIMES.write_text(json.dumps(compute_times()) + "\n")
         return
-    os.environ[ADDED] = RECORD
+    os.environ[EXTRA_ARCHITECTURE_VARIABLE] = RECORD
     with tempfile.TemporaryDirectory() as folder:
         bench = Bench(Path(folder), faster=options.faster, seconds=options.seconds)
         result = {**circumstances("ray", "locust"), "faster": options.faster, "seconds": options.seconds, **bench.measure(options.part)}

@@ -15,7 +15,7 @@ from ray import serve
 from ray.serve.schema import ServeDeploySchema
 
 from aiprod.cli.serving.local_server import LOOPBACK, free_port
-from aiprod_components.architectures import ADDED
+from aiprod_components.architectures import EXTRA_ARCHITECTURE_VARIABLE
 from benchmarks.layouts.cases import Case
 from benchmarks.layouts.seats import GPUS, SEAT, Seat
 from benchmarks.simulated_server import AT_ZERO, Options, api_application
@@ -95,7 +95,7 @@ def _seat_deployment(deployment: Options, seat: Seat | None) -> None:
         del deployment["placement_group_bundle_label_selector"]
     deployment["ray_actor_options"] |= {
         "resources": {seat.name: 1},
-        "runtime_env": {"env_vars": {ADDED: RECORD, SEAT: seat.model_dump_json()}},
+        "runtime_env": {"env_vars": {EXTRA_ARCHITECTURE_VARIABLE: RECORD, SEAT: seat.model_dump_json()}},
     }
 
 

@@ -25,7 +25,7 @@ import psutil
 from aiprod.capacity.calibration import write_times
 from aiprod.cli.serving.local_server import Server
 from aiprod_client import Client
-from aiprod_components.architectures import ADDED
+from aiprod_components.architectures import EXTRA_ARCHITECTURE_VARIABLE
 from benchmarks.layouts.pools import times_on
 from benchmarks.measuring import read_options, save, table
 from benchmarks.scaling.simulated_gpus import NAME, RECORD, STAGES, TIMES, take_waits
@@ -40,7 +40,7 @@ NUMBERS = count()
 
 def main() -> None:
     options = read_options(__doc__, seconds=30.0, faster=3.0, clients=1, lines="500,50000")
-    os.environ[ADDED] = RECORD
+    os.environ[EXTRA_ARCHITECTURE_VARIABLE] = RECORD
     with tempfile.TemporaryDirectory() as scratch:
         folder = Path(scratch)
         write_times(times_on(dict.fromkeys(STAGES, "H100"), faster=options.faster), folder / TIMES)

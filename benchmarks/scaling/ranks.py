@@ -27,7 +27,7 @@ from aiprod.capacity.simulation.model import Model, ReplicaGPUs, StageQueue, Sta
 from aiprod.capacity.simulation.simulator import simulate
 from aiprod.capacity.timing.times import StageTime, Times
 from aiprod.capacity.traffic import Columns
-from aiprod_components.architectures import ADDED
+from aiprod_components.architectures import EXTRA_ARCHITECTURE_VARIABLE
 from aiprod_components.stage_table import STAGES
 from aiprod_components.stages.distributed.subgroup_sizes import subgroup_sizes
 from benchmarks.measuring import measured, read, read_options, save, table
@@ -57,7 +57,7 @@ FIGURES = ("p50 s", "p95 s", "videos an hour")
 
 def main() -> None:
     options = read_options(__doc__, seconds=900.0, loads="0.3,0.9")
-    os.environ[ADDED] = RECORD
+    os.environ[EXTRA_ARCHITECTURE_VARIABLE] = RECORD
     forms = {form: _serve_and_measure(denoiser, options) for form, denoiser in DENOISERS.items()}
     save("ranks", {**vars(options), "forms": forms}, packages=("ray",))
     sys.stdout.write(describe(read("ranks")))

@@ -171,7 +171,7 @@ ARCHITECTURE = Architecture[Family](
     names=(NAME,),
     options=Options,
     make=Lazy(f"{__name__}:make"),
-    stages={name: StageCode(code, shards=code is WaitingOnRanks) for name, code in STAGES.items()},
+    stages={name: StageCode(code, can_shard=code is WaitingOnRanks) for name, code in STAGES.items()},
     pipelines=("distilled", "ti2vid_one_stage"),
 )
 

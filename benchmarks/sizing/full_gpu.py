@@ -22,7 +22,7 @@ from aiprod_components.architectures import make_family
 from aiprod_components.architectures.hf.family import FolderFamily
 from aiprod_components.errors import DeviceMemoryError
 from aiprod_components.families.base import Family
-from aiprod_components.families.weight_sizes import BYTES
+from aiprod_components.families.weight_sizes import BYTES_PER_PARAMETER
 from aiprod_components.local import run_plan
 from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import Plan
@@ -62,7 +62,7 @@ def count_moved(scratch: Path, *, memory: float) -> dict[str, Any]:
 
     def load_scaled(family: FolderFamily, name: str, **options: Any) -> Any:
         network = load(family, name, **options)
-        size = BYTES * true.count_weights(name) // SCALE - sum(each.nbytes for each in network.parameters())
+        size = BYTES_PER_PARAMETER * true.count_weights(name) // SCALE - sum(each.nbytes for each in network.parameters())
         network.register_buffer("ballast", torch.empty(max(size, 0), dtype=torch.uint8), persistent=False)
         return network
 

@@ -12,7 +12,7 @@ from tempfile import TemporaryDirectory
 
 from aiprod.capacity.layouts.rehearsed_costs import rehearse_models
 from aiprod.capacity.pools import pools_of
-from aiprod_components.families.base import RANDOM
+from aiprod_components.families.base import RANDOM_WEIGHTS
 from benchmarks.measuring import read_options
 from testbed.instruments.fitting_configs import MODELS, USUAL_GPUS, default_costs
 from testbed.instruments.stage_costs import FILE, read_records
@@ -27,7 +27,7 @@ def main() -> None:
         tiny = cache(lambda name: write_model(name, Path(scratch, "tiny", name)))
         for name in options.models.split(","):
             if name == "aiprod":
-                costs = rehearse_models([{"name": name, "weights": RANDOM}], pools_of(USUAL_GPUS))
+                costs = rehearse_models([{"name": name, "weights": RANDOM_WEIGHTS}], pools_of(USUAL_GPUS))
             else:
                 costs = default_costs(write_true_model(name, Path(scratch, name), tiny=tiny))
             (model,) = costs.models

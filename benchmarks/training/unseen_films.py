@@ -24,7 +24,7 @@ from aiprod.training.pretrain.encoded import FLOW_STRIDE
 from aiprod.training.pretrain.pixels import Frames, half_resolution, resized
 from aiprod.training.pretrain.quality import Examiner, measure_similarity
 from aiprod_components.architectures import make_family
-from aiprod_components.families.base import FLOW
+from aiprod_components.families.base import FLOW_STAGE
 from aiprod_components.hub.repositories import fetch_folder
 from aiprod_components.local import NoProgress
 from aiprod_components.media.decode import decode_video
@@ -144,7 +144,7 @@ def finest_energy(clips: Sequence[Frames]) -> float:
 
 def measure_cameras(model: Path, *, draft: bool) -> dict[str, Any]:
     """Return for each move how many videos show it in their optical flow, with its LoRA and without any."""
-    estimator: Any = make_stage(FLOW, make_family("aiprod", weights=str(model)), device=CPU)
+    estimator: Any = make_stage(FLOW_STAGE, make_family("aiprod", weights=str(model)), device=CPU)
     found: dict[str, list[str]] = {move: [] for move in ("none", *EXPECTED)}
     with VideoGenerator.from_pretrained(model, device="cpu") as generator:
         for move, (seed, caption) in product(found, enumerate([*CAPTIONS.values()] * SEEDS)):

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from aiprod_components.architectures import ON_THE_HUB
+from aiprod_components.architectures import HUB_ARGS
 from aiprod_components.errors import AiprodError, CheckpointError
 from aiprod_components.families.base import Family
 from aiprod_components.hub.repositories import is_named
@@ -63,7 +63,7 @@ def redact_paths(message: str, family: FamilyArgs) -> str:
     # Maps each spelling of a local folder's path to the folder's name.
     names = {
         spelling: Path(folder).name
-        for folder in (getattr(family, name) for name in ON_THE_HUB)
+        for folder in (getattr(family, name) for name in HUB_ARGS)
         if folder is not None and not is_named(folder) and Path(folder).name
         # As in the args, as pathlib prints it, and as libraries resolve it.
         for spelling in (folder.rstrip("/"), str(Path(folder)), str(Path(folder).absolute()))

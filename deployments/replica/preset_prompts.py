@@ -23,7 +23,7 @@ class PresetPrompts:
         """
         stage = self._stage
         family = self._stage.family
-        is_guided = family.sampling.guidance.scale != 1 and "negative_prompt" not in family.absent_fields
+        is_guided = family.sampling.guidance.scale != 1 and "negative_prompt" not in family.unsupported_fields
         negatives = (None, family.sampling.negative_prompt) if is_guided else (None,)
         calls = [EncodePrompt(prompt, negative) for prompt in prompts for negative in negatives]
         cached = {call: self.find(call) for call in calls}

@@ -46,7 +46,7 @@ def _rehearse(family: Family, plan: Plan) -> dict[str, tuple[Call[Any], int]]:
 
 def _rise_of_peak(folder: Path, *, warm_up: Call[Any], call: Call[Any]) -> int:
     """Return by how much the resident memory rises during a call. The call before it reads the weights and the libraries."""
-    with mock.patch("aiprod_components.architectures.diffusers.denoiser.fit_colours", return_value=None):  # a minute, for previews
+    with mock.patch("aiprod_components.architectures.diffusers.denoiser.fit_colour_map", return_value=None):  # a minute, for previews
         stage = make_stage(call.stage, make_family("it", weights=str(folder), precision=PRECISION), device=torch.device("cpu"))
     with torch.inference_mode():
         run_call(stage, warm_up)

@@ -8,7 +8,7 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from aiprod.capacity.shipped_configs import FILE
-from aiprod_components.architectures.hf.hub_folder import SMALL
+from aiprod_components.architectures.hf.hub_folder import METADATA_EXTENSIONS
 from aiprod_components.hub.catalogue import CATALOGUE
 from testbed.models.tiny_diffusers import write_model
 from testbed.models.true_sizes import write_true_model
@@ -37,7 +37,7 @@ def _files_of(name: str, folder: Path) -> Iterator[tuple[str, Path]]:
     published = CATALOGUE[name]
     apart = published.args
     for file in folder.rglob("*"):
-        if file.suffix not in SMALL:
+        if file.suffix not in METADATA_EXTENSIONS:
             continue
         path = file.relative_to(folder)
         if "upsampler" in apart and path.parent.name == "latent_upsampler":

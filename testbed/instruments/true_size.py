@@ -11,7 +11,7 @@ from aiprod.capacity.memory.fit import fit_together, time_lone_video
 from aiprod.capacity.rehearsal.runner import Rehearsal, StageNeeds
 from aiprod.capacity.sample_requests import PROMPT, UNGUIDED, grey_image
 from aiprod_components.architectures import make_family
-from aiprod_components.families.base import RANDOM, Family
+from aiprod_components.families.base import RANDOM_WEIGHTS, Family
 from aiprod_components.pipelines import parse_request
 from aiprod_components.values import InputImage
 from testbed.models.true_sizes import NAMED_LTX2, write_true_lora
@@ -84,7 +84,7 @@ def rehearse_workload(workload: Workload, folder_of: FolderOf, **options: Any) -
 
 def _family_of(workload: Workload, folder_of: FolderOf, options: Mapping[str, Any]) -> Family:
     if workload.model == "aiprod":
-        return make_family("aiprod", weights=RANDOM, **options)
+        return make_family("aiprod", weights=RANDOM_WEIGHTS, **options)
     folder = folder_of(workload.model)
     if "loras" in workload.fields:
         loras = folder.with_name("loras")

@@ -9,7 +9,7 @@ import torch
 from diffusers.pipelines.ltx2.pipeline_ltx2_condition import LTX2VideoCondition
 from torch import Tensor
 
-from aiprod_components.architectures.ltx2.family import DISTILLED, LTX2Family
+from aiprod_components.architectures.ltx2.family import DISTILLED_LORA_NAME, LTX2Family
 from aiprod_components.calls import Denoise, Refine, Sampling
 from aiprod_components.plan import Plan
 from testbed.references.ltx2_monolith import Made, Monolith
@@ -34,7 +34,7 @@ class TwoStages:
         self._distilled = distilled
         self._drafter = monolith = Monolith(family)
         if distilled and not family.is_distilled:
-            self._drafter = monolith.wearing({family.lora(DISTILLED).path: 1.0})
+            self._drafter = monolith.wearing({family.lora(DISTILLED_LORA_NAME).path: 1.0})
         self._refiner = monolith.refiner
 
     def run(self, plan: Plan, request: dict[str, Any], *, conditions: Sequence[LTX2VideoCondition] = ()) -> Shown:

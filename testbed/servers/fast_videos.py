@@ -26,7 +26,7 @@ CACHE_USE = re.compile(r"\b(get|set) \S*Bn_residual_buffer")
 
 def write_tiny(weights: Path) -> Path:
     """Return a file with the published layout of the model's TAEHV and random weights. It is written once, beside the model's folder."""
-    latents = make_family("wan", weights=str(weights)).tiny_latents
+    latents = make_family("wan", weights=str(weights)).tiny_decoder_format
     assert latents is not None, "TAEHV is published for Wan's VAEs"
     file = weights.with_name(f"{latents.name}.safetensors")
     if not file.exists():

@@ -10,4 +10,4 @@ from aiprod_components.models.configs import RAFT_SMALL, RAFTConfig
 
 def with_flow(family: Family) -> Family:
     unsaved: Any = {"raft": None}
-    return replace(family, components={**family.components, "raft": Component(RAFTConfig, RAFT_SMALL)}, replaced=unsaved)
+    return replace(family, components={**family.components, "raft": Component(RAFTConfig, RAFT_SMALL)}, replaced_folders=unsaved)

@@ -25,7 +25,7 @@ def queued_seconds(family: Family, stage: str, needs: StageNeeds, gpu: GPUKind) 
     That is the longer of the GPU's time and the CPU's time to launch the kernels. The requests in a sampler's batch
     share their launches.
     """
-    together = USUAL_BATCH if stage in SAMPLING_STAGES and family.architecture.stages[stage].batches else 1
+    together = USUAL_BATCH if stage in SAMPLING_STAGES and family.architecture.stages[stage].can_batch else 1
     return max(needs.gpu_seconds(gpu), needs.launch_seconds(gpu) / together)
 
 

@@ -10,7 +10,7 @@ from typing import Any
 from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.memory.host_memory import offloaded_bytes
 from aiprod.capacity.timing.times import Overhead
-from aiprod_components.families.options import FLOAT8, GROUP, PRODUCTS
+from aiprod_components.families.options import FLOAT8, FLOAT8_PRODUCTS, GROUP_OFFLOAD
 from aiprod_components.files.written_values import Strict
 from aiprod_components.models.tile_choice import WORKSPACE
 
@@ -92,7 +92,7 @@ class Variant(Strict):
 
     @property
     def offloads_blocks(self) -> bool:
-        return self.options.get("offload") == GROUP
+        return self.options.get("offload") == GROUP_OFFLOAD
 
     @property
     def sacrifice(self) -> int:
@@ -168,7 +168,7 @@ class ModelCost(Strict):
     def barred(self) -> list[str]:
         """The args that rule out a saving."""
         given = [name for name in ("precision", "offload") if name in self.args]
-        return [name for name in given if self.args[name] not in (FLOAT8, PRODUCTS, GROUP)]
+        return [name for name in given if self.args[name] not in (FLOAT8, FLOAT8_PRODUCTS, GROUP_OFFLOAD)]
 
 
 class Costs(Strict):

@@ -13,7 +13,7 @@ from aiprod.capacity.layouts.costs import Costs, ModelCost, RequestCost, RunMode
 from aiprod.capacity.memory.host_memory import buffer_bytes
 from aiprod_components.errors import ConfigError
 from aiprod_components.families.base import Family
-from aiprod_components.families.options import CONDITIONING, GROUP
+from aiprod_components.families.options import CONDITIONING_OFFLOAD, GROUP_OFFLOAD
 from aiprod_components.families.weight_sizes import (
     StageNetwork,
     is_streamed,
@@ -144,14 +144,14 @@ def _savings(model: ModelWork) -> Iterator[dict[str, Any]]:
         exact.append({"split": True})
     may_offload = "offload" not in model.args
     if may_offload and model.family.can_precompute:
-        exact.append({"offload": CONDITIONING})
+        exact.append({"offload": CONDITIONING_OFFLOAD})
     yield from exact
     if "offload" in own.names() and "precision" not in model.args:
         for saving in own.savings():
             if saving.option == "precision":
                 yield from ({"precision": saving.value} | each for each in exact)
     if may_offload and own.can_offload:
-        yield {"offload": GROUP}
+        yield {"offload": GROUP_OFFLOAD}
 
 
 def _network_keys(model: ModelWork, known: list[StageNetwork]) -> dict[tuple[str, str], str]:

@@ -16,7 +16,7 @@ from aiprod.capacity.rehearsal.runner import Rehearsal, StageNeeds
 from aiprod_components.calls import SampleRest
 from aiprod_components.devices.vae_memory import NO_BUDGET, budget_in_shared_process
 from aiprod_components.families.base import Family
-from aiprod_components.families.options import CONDITIONING, GROUP, Saving
+from aiprod_components.families.options import CONDITIONING_OFFLOAD, GROUP_OFFLOAD, MemorySaving
 from aiprod_components.families.weight_sizes import added_by_stage, loras_on_gpu, resident_fractions, stored_fractions
 from aiprod_components.stage_table import RESIDENT_FRACTIONS
 from aiprod_components.stages import stages_of
@@ -25,12 +25,12 @@ SUGGESTED_RANKS = (2, 4, 8)  # the numbers of GPUs per replica that can be sugge
 # Options that save GPU memory. Each has its name, its value, and the stages that it affects.
 # SPLIT puts a denoiser's two transformers into two stages. OFFLOAD streams a network's blocks from RAM in every pass.
 # PRECOMPUTE offloads what a video needs only once: the text encoder, and the layers that read only noise levels.
-SPLIT = Saving("split", "true", ("denoiser",))
-OFFLOAD = Saving("offload", GROUP, tuple(RESIDENT_FRACTIONS))
-PRECOMPUTE = Saving("offload", CONDITIONING, ("text_encoder", "denoiser"))
+SPLIT = MemorySaving("split", "true", ("denoiser",))
+OFFLOAD = MemorySaving("offload", GROUP_OFFLOAD, tuple(RESIDENT_FRACTIONS))
+PRECOMPUTE = MemorySaving("offload", CONDITIONING_OFFLOAD, ("text_encoder", "denoiser"))
 
 
-def with_saving(family: Family, saving: Saving) -> Family:
+def with_saving(family: Family, saving: MemorySaving) -> Family:
     """Return a copy of the family with this option set."""
     return replace(family, options=family.options.changed(**{saving.option: True if saving is SPLIT else saving.value}))
 
@@ -154,9 +154,9 @@ def memory_of(family: Family, stage: str, needs: StageNeeds) -> tuple[float, flo
     return cost.min_bytes, cost.offloaded
 
 
-def find_enough(savings: Sequence[Saving], fits: Callable[[Sequence[Saving]], bool]) -> Iterator[Sequence[Saving]]:
+def find_enough(savings: Sequence[MemorySaving], fits: Callable[[Sequence[MemorySaving]], bool]) -> Iterator[Sequence[MemorySaving]]:
     """Yield each choice of savings that `fits` and has none needlessly, the smallest first."""
-    enough: list[set[Saving]] = []
+    enough: list[set[MemorySaving]] = []
     for count in range(1, len(savings) + 1):
         for chosen in combinations(savings, count):
             if not any(fewer <= set(chosen) for fewer in enough) and fits(chosen):
@@ -167,7 +167,7 @@ def find_enough(savings: Sequence[Saving], fits: Callable[[Sequence[Saving]], bo
 def _ways_out(stage: str, needs: StageNeeds, rehearsal: Rehearsal, family: Family, gpu: GPUKind) -> Iterator[str]:
     """Name the options with which a stage fits; then ranks, and a larger GPU."""
 
-    def memory_with(chosen: Sequence[Saving]) -> tuple[float, float]:
+    def memory_with(chosen: Sequence[MemorySaving]) -> tuple[float, float]:
         # A rehearsal is the same with and without offloading.
         rehearsed = reduce(with_saving, (each for each in chosen if each.option != OFFLOAD.option), family)
         changed = needs if rehearsed is family else rehearsal.needs_of(stage, rehearsed)
@@ -186,7 +186,7 @@ def _ways_out(stage: str, needs: StageNeeds, rehearsal: Rehearsal, family: Famil
         yield f"a pool of {larger}"
 
 
-def _savings_of(family: Family) -> list[Saving]:
+def _savings_of(family: Family) -> list[MemorySaving]:
     """Return the options that the family takes beside those that it has, and that save memory."""
     can_split = family.can_split and SampleRest.stage not in stages_of(family)
     offloads = [PRECOMPUTE] * family.can_precompute + [OFFLOAD] * family.options.can_offload

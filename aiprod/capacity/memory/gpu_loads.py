@@ -16,7 +16,7 @@ from aiprod.capacity.rehearsal.runner import Rehearsal, StageNeeds, cut_after
 from aiprod.capacity.sample_requests import default_request, smallest_request
 from aiprod_components.devices.vae_memory import MemoryBudget, budget_in_pool
 from aiprod_components.families.base import Family
-from aiprod_components.families.options import Saving
+from aiprod_components.families.options import MemorySaving
 from aiprod_components.pipelines.request.video_request import VideoRequest
 
 LOWER_BOUND_FRACTION = 0.9  # the lower bound is this fraction of the estimated working memory, which is accurate within 10 %
@@ -99,7 +99,7 @@ def _fitting_options(group: Group, family: Family, rehearsal: Rehearsal, gpu: GP
     stages = {each.stage for each in group if each.family == family.name}
     savings = [each for each in family.options.savings() if stages & set(each.stages)]
 
-    def fits(chosen: Sequence[Saving]) -> bool:
+    def fits(chosen: Sequence[MemorySaving]) -> bool:
         changed = {stage: with_saving(family, saving) for saving in chosen if saving is not OFFLOAD for stage in saving.stages}
         fractions = family.offload_fractions if OFFLOAD in chosen else {}
         placed = [

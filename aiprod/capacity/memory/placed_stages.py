@@ -122,9 +122,9 @@ def _place(family: Family, stages: Sequence[str], deployment: Deployment, *, sha
 
 def divides_tokens(family: Family, stage: str, *, ranks: int) -> bool:
     """Return whether this many ranks would each hold a shard of a video. Dividing tiles or guidance saves time only, not memory."""
-    if family.sharing_error(stage) is not None or not family.architecture.stages[stage].batches:
+    if family.sharing_error(stage) is not None or not family.architecture.stages[stage].can_batch:
         return False
-    return family.division.can_split_tokens(ranks) and not family.division.divides_passes(ranks)
+    return family.parallelism.can_split_tokens(ranks) and not family.parallelism.divides_passes(ranks)
 
 
 def certain_groups(placed: Sequence[PlacedStage], *, gpu_count: int) -> list[list[PlacedStage]]:

@@ -15,7 +15,7 @@ from aiprod.capacity.rehearsal.runner import StageNeeds, outlined
 from aiprod.capacity.simulation.graph import sampling_of
 from aiprod_components.calls import Pause, Sample
 from aiprod_components.families.base import Family
-from aiprod_components.families.division import GUIDANCE, Division
+from aiprod_components.families.division import GUIDANCE_PARALLEL, ParallelConfig
 from aiprod_components.plan import Call, Work
 from aiprod_components.values import VideoShape
 
@@ -60,14 +60,14 @@ class Transformer:
 class Parallelism:
     """Describes how a family's samplers divide a step among ranks."""
 
-    division: Division | None = None  # by tokens, by guidance passes, or both; None: the family cannot use several ranks
+    division: ParallelConfig | None = None  # by tokens, by guidance passes, or both; None: the family cannot use several ranks
     transformer: Transformer | None = None  # set only if the ranks can divide tokens
     has_graphs: bool = False  # whether the family uses CUDA graphs
 
     @property
     def sizes(self) -> tuple[int, ...]:
         """The numbers of ranks that a group can have."""
-        return tuple(count for count in range(2, MAX_RANKS + 1) if self.division is not None and self.division.takes(count))
+        return tuple(count for count in range(2, MAX_RANKS + 1) if self.division is not None and self.division.allows_ranks(count))
 
     @property
     def halved(self) -> tuple[int, ...]:
@@ -81,8 +81,8 @@ class Parallelism:
         passes = _passes_at_once(call, work) if has_halves else 1.0
         steps = sampling_of(call)[0]
         # The ranks that divide a pass, with the fraction of all passes that they compute one after the other.
-        in_pairs = self.division.ranks_of_pair(ranks), (passes - 1) / passes
-        alone = self.division.ranks_of_single(ranks), (2 - passes) / passes
+        in_pairs = self.division.ranks_per_guided_pass(ranks), (passes - 1) / passes
+        alone = self.division.ranks_per_unguided_pass(ranks), (2 - passes) / passes
         on_gpu = 0.0
         on_host = steps * (STEP_VOTES + has_halves * PARALLEL_GUIDANCE_VOTES) * vote_seconds(ranks)
         for tokens, fraction in (in_pairs, alone):
@@ -117,8 +117,8 @@ def sharing_of(family: Family) -> Parallelism:
     """Return what the ranks of a family divide; nothing if it takes none."""
     if family.sharing_error(TYPICAL_STAGE) is not None:
         return Parallelism()
-    if family.division.parallel == GUIDANCE:
-        return Parallelism(family.division)
+    if family.parallelism.parallel == GUIDANCE_PARALLEL:
+        return Parallelism(family.parallelism)
     network: Any = outlined(family).load(family.networks_of(TYPICAL_STAGE)[0])
     config = network.config
     heads = math.gcd(config.num_attention_heads, config.get("audio_num_attention_heads", 0))
@@ -126,7 +126,7 @@ def sharing_of(family: Family) -> Parallelism:
     token_bytes = config.num_attention_heads * config.attention_head_dim * number_bytes
     audio_bytes = config.get("audio_num_attention_heads", 0) * config.get("audio_attention_head_dim", 0) * number_bytes
     transformer = Transformer(config.num_layers, token_bytes, audio_bytes)
-    return Parallelism(replace(family.division, heads=heads), transformer, has_graphs=getattr(family.options, "cuda_graphs", False))
+    return Parallelism(replace(family.parallelism, heads=heads), transformer, has_graphs=getattr(family.options, "cuda_graphs", False))
 
 
 def _passes_at_once(call: Call[Any], work: Work) -> float:

@@ -40,7 +40,7 @@ from aiprod_components.devices.detection import ALLOCATOR_VARIABLES, CPU, DEVICE
 from aiprod_components.errors import ConfigError, UnsupportedOptionError
 from aiprod_components.extras import install_command
 from aiprod_components.families.base import Family
-from aiprod_components.families.options import AUTO, FLOAT8, GROUP, PRODUCTS
+from aiprod_components.families.options import AUTO, FLOAT8, FLOAT8_PRODUCTS, GROUP_OFFLOAD
 from aiprod_components.kernels import fused
 from aiprod_components.kernels.attention import attention
 from aiprod_components.kernels.attention_backends import ATTENTIONS
@@ -332,7 +332,7 @@ def _checks_of(name: str) -> Iterator[tuple[str, Check]]:
         if precision != "float32":
             yield (
                 f"precision {precision}",
-                served(EIGHT_BIT_TOLERANCE if precision in (FLOAT8, PRODUCTS) else BFLOAT16_TOLERANCE, {"precision": precision}),
+                served(EIGHT_BIT_TOLERANCE if precision in (FLOAT8, FLOAT8_PRODUCTS) else BFLOAT16_TOLERANCE, {"precision": precision}),
             )
     for optimization, extra in OPTIMIZATIONS[name].items():
         yield f"reference beside {optimization}", served(BFLOAT16_TOLERANCE, {"reference": False}, half | {"reference": True}, **extra)
@@ -343,21 +343,21 @@ def _checks_of(name: str) -> Iterator[tuple[str, Check]]:
                 served(EIGHT_BIT_TOLERANCE if backend == "sage" else BFLOAT16_TOLERANCE, {"attention": backend}, half),
             )
     if "offload" in choices:
-        yield f"offload {GROUP}", served(BFLOAT16_TOLERANCE, {"offload": GROUP}, half)
-        yield f"offload {GROUP} in {FLOAT8}", served(BFLOAT16_TOLERANCE, {"offload": GROUP}, {"precision": FLOAT8})
+        yield f"offload {GROUP_OFFLOAD}", served(BFLOAT16_TOLERANCE, {"offload": GROUP_OFFLOAD}, half)
+        yield f"offload {GROUP_OFFLOAD} in {FLOAT8}", served(BFLOAT16_TOLERANCE, {"offload": GROUP_OFFLOAD}, {"precision": FLOAT8})
     yield "cache", served(FLOAT32_TOLERANCE, both={"cache": 1e9}, on_cpu=True)  # skips whenever it can, so that both sides skip the same
     if "tiling" in choices:
         yield "tiling", served(FLOAT32_TOLERANCE, both={"tiling": "always"}, on_cpu=True)
     yield "compile", served(BFLOAT16_TOLERANCE, {"compile": True}, half)
-    if PRODUCTS in choices.get("precision", ()):
-        yield f"compile in {PRODUCTS}", served(EIGHT_BIT_TOLERANCE, {"compile": True, "precision": PRODUCTS})
+    if FLOAT8_PRODUCTS in choices.get("precision", ()):
+        yield f"compile in {FLOAT8_PRODUCTS}", served(EIGHT_BIT_TOLERANCE, {"compile": True, "precision": FLOAT8_PRODUCTS})
     yield "cuda_graphs", served(BFLOAT16_TOLERANCE, {"cuda_graphs": True}, half)
-    if architecture.stages["denoiser"].shards:
+    if architecture.stages["denoiser"].can_shard:
         yield "cuda_graphs on ranks", served(BFLOAT16_TOLERANCE, {"cuda_graphs": True}, half, shared="denoiser")
         for mode in [each for each in choices.get("parallel", ["sequence"]) if each != AUTO]:
             own = {"parallel": mode} if "parallel" in choices else {}
             yield f"parallel {mode}", served(BFLOAT16_TOLERANCE, own, half, shared="denoiser", max_ranks=2 if mode == "guidance" else 8)
-    if architecture.stages["vae_decoder"].shards:
+    if architecture.stages["vae_decoder"].can_shard:
         yield "parallel tiles", served(FLOAT32_TOLERANCE, both={"tiling": "always"}, shared="vae_decoder", max_ranks=2)
 
 

@@ -47,7 +47,7 @@ def calibrate(
     """Measure the step skipping table (MagCache) of `--acceleration regular`, for a model and a number of steps. Runs in this process."""
     from aiprod.cli.videos.inprocess import plan_for_model
     from aiprod_components.calls import Denoise, Sample
-    from aiprod_components.families.base import EXACT
+    from aiprod_components.families.base import NO_ACCELERATION
     from aiprod_components.families.magnitudes import format_tables, read_tables
     from aiprod_components.pipelines.features.step_skipping import choose_skips, set_skips
 
@@ -58,7 +58,7 @@ def calibrate(
     # The output may be the file of `--arg magnitudes`: its other tables are kept. `read_tables` refuses any other existing file.
     check_output(output)
     existing_tables = read_tables(output) if output.is_file() else ()
-    exact_settings = replace(settings, acceleration=EXACT, draft=None, stream=None)
+    exact_settings = replace(settings, acceleration=NO_ACCELERATION, draft=None, stream=None)
 
     @cache
     def make(model: str) -> "Family":

@@ -75,7 +75,7 @@ def _pull_part(model: str, pulled: Pull) -> Path | None:
 
 
 def _store_digests(family: "Family") -> None:
-    files = [*family.hashed_files(), *(file for file in family.lora_files.values() if file not in family.named)]
+    files = [*family.hashed_files(), *(file for file in family.lora_files.values() if file not in family.hub_names)]
     try:
         store_beside(file for file in files if file.resolve().parent.name != "blobs")  # leave huggingface_hub's cache alone
     except OSError as error:

@@ -126,7 +126,7 @@ def _family(args: dict[str, Any], pipeline: str) -> "Family":
     """Make the family. Without a folder it is a published one that has the pipeline."""
     from aiprod_components.architectures import FAMILIES, family_without_weights
     from aiprod_components.families.architecture import ACCELERATION_ARGS
-    from aiprod_components.families.base import RANDOM
+    from aiprod_components.families.base import RANDOM_WEIGHTS
 
     if "weights" in args or args["name"] == "miniature":
         return build_family(args)
@@ -135,9 +135,9 @@ def _family(args: dict[str, Any], pipeline: str) -> "Family":
         raise InvalidRequestError(f"model {args['name']} is none of {', '.join(FAMILIES)}; {way_out}", field="model")
     given = checked(args).model_dump(exclude_unset=True)
     if (published := family_without_weights(args["name"], hint=pipeline, options=given)) is None:
-        return build_family(args | {"weights": RANDOM})
+        return build_family(args | {"weights": RANDOM_WEIGHTS})
     options = given.keys() - {"name", *ACCELERATION_ARGS, "tiny_decoder"}
-    if others := options - set(published.options.names()) | options & set(published.options.on_the_hub):
+    if others := options - set(published.options.names()) | options & set(published.options.hub_options):
         raise InvalidRequestError(f"--arg {min(others)} needs the model's folder; name it with --weights", field="arg")
     title = published.title.replace(published.options.dtype_name, given.get("precision", published.options.dtype_name))
     return replace(published, title=title, options=published.options.changed(**{key: given[key] for key in options}))

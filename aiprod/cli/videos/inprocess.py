@@ -10,7 +10,7 @@ from aiprod.local.generation import read_request
 from aiprod.local.model_names import DEFAULT_FAMILY, split_model
 from aiprod_client.settings import VideoSettings
 from aiprod_components.architectures import family_without_weights, make_family
-from aiprod_components.families.base import RANDOM, Family
+from aiprod_components.families.base import RANDOM_WEIGHTS, Family
 from aiprod_components.hub.catalogue import CATALOGUE
 from aiprod_components.plan import Plan
 from deployments.service.catalogue import list_models
@@ -32,7 +32,7 @@ def family_named(name: str, *, hint: str = "") -> Family:
     if names_weights(name):
         return build_family(family_args(name, None))
     # The built-in model and the published ones of the CATALOGUE know their own weights. Any other family gets random ones.
-    weights = None if name in (DEFAULT_FAMILY, *CATALOGUE) else RANDOM
+    weights = None if name in (DEFAULT_FAMILY, *CATALOGUE) else RANDOM_WEIGHTS
     return family_without_weights(name, hint=hint) or make_family(name, weights=weights)
 
 

@@ -27,7 +27,7 @@ from aiprod.kubernetes.overlay.renderer import (
 )
 from aiprod.kubernetes.overlay.site import Site, ports_of
 from aiprod.kubernetes.overlay.weights import Args, download_gigabytes, hub_names, local_paths
-from aiprod_components.architectures import ON_THE_HUB
+from aiprod_components.architectures import HUB_ARGS
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.config_files import read_yaml
 from aiprod_components.files.written_values import read_model
@@ -60,7 +60,7 @@ def check_paths(families: Sequence[Args]) -> None:
         for arg, path in local_paths(args).items():
             if not PurePosixPath(path).is_relative_to(MODELS_MOUNT):
                 problem = f"{arg} of {args['name']} is {path}, which pods do not have"
-                on_the_hub = "name it on the hub, or " if arg in ON_THE_HUB else ""
+                on_the_hub = "name it on the hub, or " if arg in HUB_ARGS else ""
                 way_out = f"{on_the_hub}put it below {MODELS_MOUNT}, here and on their volume"
                 raise InvalidRequestError(f"{problem}; {way_out}", field=arg)
 

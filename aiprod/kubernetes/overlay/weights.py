@@ -5,8 +5,8 @@ import math
 from collections.abc import Mapping
 from typing import Any
 
-from aiprod_components.architectures import ON_THE_HUB
-from aiprod_components.families.base import RANDOM
+from aiprod_components.architectures import HUB_ARGS
+from aiprod_components.families.base import RANDOM_WEIGHTS
 from aiprod_components.hub.catalogue import CATALOGUE, download_of, or_default, short_name
 from aiprod_components.hub.repositories import NAME, find_name
 
@@ -50,7 +50,7 @@ def pull_command(args: Args) -> list[str]:
 
 def _sources(args: Args) -> dict[str, str]:
     """Return each arg that names weights, with `default` and a listed model's own weights filled in."""
-    given = [arg for arg in ON_THE_HUB if args.get(arg) not in (None, RANDOM)]
+    given = [arg for arg in HUB_ARGS if args.get(arg) not in (None, RANDOM_WEIGHTS)]
     sources = {arg: or_default(args[arg], part=arg) for arg in given}
     if args["name"] in CATALOGUE and not args.get("weights") and not args.get("url"):
         sources["weights"] = args["name"]

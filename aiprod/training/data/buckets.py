@@ -57,7 +57,7 @@ def make_buckets(family: Family, *, largest: VideoShape | None = None) -> tuple[
     buckets = (
         replace(shape, width=width, height=height, num_frames=grid.frames_in(length)) for width, height in sizes for length in lengths
     )
-    return tuple(bucket for bucket in buckets if family.limits.takes_size(bucket))
+    return tuple(bucket for bucket in buckets if family.limits.allows_size(bucket))
 
 
 def choose_bucket(film: VideoFileInfo, buckets: Iterable[VideoShape]) -> VideoShape | NoBucket:

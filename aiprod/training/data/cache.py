@@ -29,7 +29,7 @@ from aiprod_components.calls import DecodeAudio, DecodeVideo, EncodeAudio, Encod
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.families.fingerprint import files_below, files_in, fingerprint_of
-from aiprod_components.families.training import LATENTS, Codec
+from aiprod_components.families.training import LATENTS_KEY, Codec
 from aiprod_components.files.user_files import write_file
 from aiprod_components.local import LocalStages, NoProgress
 from aiprod_components.media.controls import CONTROLS
@@ -106,13 +106,13 @@ def _views_of(clip: Clip, control: Control | None) -> tuple[_View, _View | None]
 
 def read_latents(file: Path, *, name: str) -> Float[Tensor, "1 ..."]:
     """Read what was cached. Raises DamagedCacheError, naming the clip."""
-    return read_cache_entry(file, name=name)[LATENTS]
+    return read_cache_entry(file, name=name)[LATENTS_KEY]
 
 
 def read_conditioning(file: Path) -> dict[str, Tensor]:
     """Read what was cached of a clip beside its latents."""
     with safe_open(file, "pt") as tensors:
-        return {name: tensors.get_tensor(name) for name in tensors.keys() if name != LATENTS}  # noqa: SIM118
+        return {name: tensors.get_tensor(name) for name in tensors.keys() if name != LATENTS_KEY}  # noqa: SIM118
 
 
 @dataclass(frozen=True)
@@ -122,7 +122,7 @@ class StageCodec:
     stages: LocalStages
 
     def encode_clip(self, pixels: UInt8[Tensor, "1 T H W 3"], video: VideoShape) -> dict[str, Tensor]:
-        return {LATENTS: self.stages["vae_encoder"].run(EncodeFrames(Frames(pixels, video.frame_rate), video), NoProgress()).video}
+        return {LATENTS_KEY: self.stages["vae_encoder"].run(EncodeFrames(Frames(pixels, video.frame_rate), video), NoProgress()).video}
 
     def encode_prompt(self, text: str) -> PromptEmbeds:
         return self.stages["text_encoder"].run(EncodePrompt(text, None), NoProgress())
@@ -190,7 +190,7 @@ class Cache:
             tokens = self._audio_tokens.of_latents(self._family, latents)
             if not tokens.isfinite().all():
                 raise InvalidRequestError(f"the latents of the sound of {clip.row.name} are not finite; leave the clip out", field="data")
-            save_atomically({LATENTS: tokens.contiguous()}, file)
+            save_atomically({LATENTS_KEY: tokens.contiguous()}, file)
         return file
 
     def _mask(self, path: Path, digest: str, video: VideoShape) -> Path:

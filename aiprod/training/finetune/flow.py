@@ -32,7 +32,7 @@ from aiprod.training.finetune.recipe import TuningRecipe
 from aiprod.training.hooks import hooks_of
 from aiprod_components.diffusion.conditioning import add_noise
 from aiprod_components.families.base import Family
-from aiprod_components.families.training import ALL_LEVELS, TrainedNetwork
+from aiprod_components.families.training import ALL_NOISE_LEVELS, TrainedNetwork
 
 EMPTY_PROMPT = ""  # the prompt for caption dropout; guidance uses the encoded empty prompt as its unconditional input
 # Probability that a preserved prompt is the clip's own caption without the trigger. Otherwise it is drawn from that
@@ -88,7 +88,7 @@ class FlowLoss:
         examples: Sequence[Example],
         prompts: Mapping[str, Path],
         adapters: Adapters | None = None,
-        levels: tuple[float, float] = ALL_LEVELS,
+        levels: tuple[float, float] = ALL_NOISE_LEVELS,
     ) -> None:
         self._recipe, self._network, self._prompts, self._adapters = recipe, network, prompts, adapters
         self._shift, self._grid, self._bounds = partial(hooks_of(family).shift, family), family.grid, levels
@@ -201,7 +201,7 @@ class FlowLoss:
             video=examples[0].video,
             reference=_references(examples),
             sound=audio,
-            given=_read_batch_conditioning(examples),
+            extra_inputs=_read_batch_conditioning(examples),
         )
 
     def _levels(
@@ -227,7 +227,7 @@ def training_prompts(recipe: TuningRecipe, captions: Iterable[str]) -> list[str]
 
 def _logit_normal(normal: Tensor, *, mean: float, spread: float, bounds: tuple[float, float]) -> Tensor:
     """Convert standard normal numbers to levels with normal log-odds. Within `bounds` the distribution keeps its shape."""
-    if bounds == ALL_LEVELS:
+    if bounds == ALL_NOISE_LEVELS:
         return torch.sigmoid(mean + spread * normal)
     minimum, maximum = torch.special.ndtr((torch.tensor(bounds).double().logit() - mean) / spread)
     within = torch.special.ndtri(minimum.lerp(maximum, torch.special.ndtr(normal.double())))

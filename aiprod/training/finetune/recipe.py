@@ -181,7 +181,7 @@ def open_family(recipe: TuningRecipe) -> Family:
     if recipe.denoiser is None:
         return family
     folder = Path(recipe.denoiser)
-    return with_weights(family, "denoiser", folder) if family.has("denoiser") else replace(family, replaced={"denoiser": folder})
+    return with_weights(family, "denoiser", folder) if family.has("denoiser") else replace(family, replaced_folders={"denoiser": folder})
 
 
 def experts_of(recipe: TuningRecipe, family: Family) -> list[Expert[Family]]:

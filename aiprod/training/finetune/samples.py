@@ -14,7 +14,7 @@ from aiprod.training.data.triggers import replace_placeholder
 from aiprod.training.finetune.recipe import TuningRecipe
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
-from aiprod_components.families.options import GROUP
+from aiprod_components.families.options import GROUP_OFFLOAD
 from aiprod_components.files.user_files import write_file
 from aiprod_components.local import NoProgress
 from aiprod_components.media.films import read_film
@@ -57,7 +57,7 @@ def with_sampling_options(family: Family, recipe: TuningRecipe) -> Family:
     # A model with two transformers runs them as separate stages, since the GPU may have memory for only one.
     options: dict[str, Any] = {"split": True} if family.can_split else {}
     if recipe.device.startswith("cuda"):
-        options |= {"offload": GROUP} if recipe.offloads_weights else {}
+        options |= {"offload": GROUP_OFFLOAD} if recipe.offloads_weights else {}
         # Always tile: `auto` decodes short videos without tiling, and Wan 2.2 5B then needs 22 GB for nine frames.
         options |= {"tiling": "always"} if "tiling" in family.options.names() else {}
     return replace(family, options=family.options.changed(**options)) if options else family

@@ -42,7 +42,7 @@ class TinyDecoderObjective(Objective[TinyDecoderRecipe, TinyDecoder]):
     def prepare(self) -> None:
         """Initialize the weights: from the model's existing tiny decoder with `start_from`, or else with a grey output."""
         if self.recipe.start_from is not None:
-            latents = make_family(FAMILY, weights=str(self.workspace.weights)).tiny_latents
+            latents = make_family(FAMILY, weights=str(self.workspace.weights)).tiny_decoder_format
             assert latents is not None
             self.model.load_state_dict(read_tiny_decoder(self.workspace.weights / OWN_FILE, latents).state_dict())
             return

@@ -14,7 +14,7 @@ from aiprod_components.architectures import make_family
 from aiprod_components.errors import ConfigError, InvalidRequestError
 from aiprod_components.evaluation import motion_features
 from aiprod_components.extras import install_command
-from aiprod_components.families.base import RANDOM
+from aiprod_components.families.base import RANDOM_WEIGHTS
 from aiprod_components.families.model_file import FAMILY, MODEL_FILE
 from aiprod_components.files.user_files import PARTIAL_FILE_NAME, check_folder
 from aiprod_components.hub.repositories import fetch_folder
@@ -83,5 +83,5 @@ def check_report(recipe: ModelRecipe) -> None:
             raise InvalidRequestError(f"{name}={file} is no file; name the one with its weights, or {name}=null", field=name)
         load(Path(file))
     for prompt in recipe.prompts:
-        family = make_family(FAMILY, weights=RANDOM)
+        family = make_family(FAMILY, weights=RANDOM_WEIGHTS)
         parse_request({"prompt": prompt}, family=family).plan(family)

@@ -30,7 +30,7 @@ from aiprod.training.pretrain.pixels import FrameReader, Frames, half_resolution
 from aiprod.training.pretrain.recipe import ESTIMATORS
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.families.base import FLOW, Family
+from aiprod_components.families.base import FLOW_STAGE, Family
 from aiprod_components.families.fingerprint import files_below
 from aiprod_components.families.model_file import FAMILY
 from aiprod_components.files.digests import digest_of_file
@@ -211,4 +211,4 @@ class _Encoder:
 
     @cached_property
     def _flow_stage(self) -> Any:
-        return make_stage(FLOW, make_family(FAMILY, weights=str(self._weights)), device=self._device)
+        return make_stage(FLOW_STAGE, make_family(FAMILY, weights=str(self._weights)), device=self._device)

@@ -24,7 +24,7 @@ from aiprod.training.pretrain.parts import PHASES
 from aiprod.training.pretrain.recipe import ModelRecipe
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.families.base import RANDOM
+from aiprod_components.families.base import RANDOM_WEIGHTS
 from aiprod_components.families.model_file import FAMILY
 from aiprod_components.models.text.languages import find_language
 from aiprod_components.values import VideoShape
@@ -185,7 +185,7 @@ def _frames_of(clip: Clip) -> int:
 
 
 def _check(place: Path, recipe: ModelRecipe, watcher: Watcher, *, noted: Sequence[Mapping[str, Any]]) -> list[Clip]:
-    family, video = make_family(FAMILY, weights=RANDOM), recipe.video
+    family, video = make_family(FAMILY, weights=RANDOM_WEIGHTS), recipe.video
     family = replace(family, limits=replace(family.limits, max_side=max(video.width, video.height), max_pixels=video.width * video.height))
 
     def captioned(row: Row) -> Row:

@@ -4,11 +4,11 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
 from aiprod.training.engine.loss_weights import Stress
-from aiprod_components.families.cameras import MOVES
+from aiprod_components.families.cameras import CAMERA_MOVES
 
 DENOISER_PHASES = ("simple", "compound", "complex", "edge_cases", "refinement")  # the denoiser's five phases, in order
 OPTIONAL_CONTROLS = ("depth", "pose", "detail")  # control LoRAs that are trained only on request
-CAMERAS = {f"camera_{move}": move for move in MOVES}  # the name of each camera LoRA's part, and its camera move
+CAMERAS = {f"camera_{move}": move for move in CAMERA_MOVES}  # the name of each camera LoRA's part, and its camera move
 
 
 @dataclass(frozen=True)

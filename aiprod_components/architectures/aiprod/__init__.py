@@ -5,8 +5,8 @@ imported only when needed.
 """
 
 from aiprod_components.architectures.aiprod.options import BackboneOptions
-from aiprod_components.architectures.aiprod.recognition import default_name, holds_aiprod
-from aiprod_components.families.architecture import SAMPLED, Architecture, Lazy, StageCode
+from aiprod_components.architectures.aiprod.recognition import default_name, is_aiprod_model
+from aiprod_components.families.architecture import OWN_SAMPLER_PIPELINES, Architecture, Lazy, StageCode
 from aiprod_components.families.base import Family
 from aiprod_components.stages import OPTICAL_FLOW, PROMPT_ENHANCER, REWARD
 
@@ -17,7 +17,7 @@ ARCHITECTURE = Architecture[Family](
     name="aiprod",
     names=("miniature", "aiprod"),
     # Whether this architecture serves the model that these config args describe.
-    claims=lambda args: "weights" in args and holds_aiprod(args["weights"]),
+    recognizes=lambda args: "weights" in args and is_aiprod_model(args["weights"]),
     default_name=default_name,
     options=BackboneOptions,
     make=Lazy(f"{__name__}.sizes:make"),
@@ -26,15 +26,15 @@ ARCHITECTURE = Architecture[Family](
         "text_encoder": StageCode(f"{__name__}.text_encoder:PromptEncoder", ("text_encoder",)),
         "vae_encoder": StageCode(f"{__name__}.vae_encoder:VAEEncoder", ("vae",)),
         "audio_encoder": StageCode(f"{__name__}.audio:AudioEncoder", ("audio_vae",), exists=lambda family: family.makes_audio),
-        "denoiser": StageCode(f"{__name__}.denoiser:Denoiser", ("denoiser", "preview", "sound_stream"), batches=True),
+        "denoiser": StageCode(f"{__name__}.denoiser:Denoiser", ("denoiser", "preview", "sound_stream"), can_batch=True),
         "reward": REWARD,
         "upsampler": StageCode(f"{__name__}.upsampler:Upsampler", UPSAMPLERS),
-        "refiner": StageCode(f"{__name__}.denoiser:Refiner", ("refiner", "preview"), batches=True),
+        "refiner": StageCode(f"{__name__}.denoiser:Refiner", ("refiner", "preview"), can_batch=True),
         "audio_decoder": StageCode(f"{__name__}.audio:AudioDecoder", ("audio_vae", "vocoder"), exists=lambda family: family.makes_audio),
         "vae_decoder": StageCode(f"{__name__}.vae_decoder:VAEDecoder", ("vae",)),
         "optical_flow": OPTICAL_FLOW,
     },
-    pipelines=SAMPLED,
+    pipelines=OWN_SAMPLER_PIPELINES,
     # Builds the family without weights, for rehearsals.
     outline=Lazy(f"{__name__}.family:outline"),
     training=Lazy(f"{__name__}.training:TRAINING"),

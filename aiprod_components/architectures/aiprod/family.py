@@ -11,7 +11,7 @@ from aiprod_components.architectures.aiprod.options import BackboneOptions
 from aiprod_components.calls import Denoise, Sample
 from aiprod_components.errors import CheckpointError
 from aiprod_components.families.base import Family
-from aiprod_components.families.components import Component, Description
+from aiprod_components.families.components import Component, NetworkDescription
 from aiprod_components.families.fingerprint import files_below, files_in, fingerprint_of, sample_of_file
 from aiprod_components.families.magnitudes import Magnitudes, shipped_tables
 from aiprod_components.families.model_file import FAMILY
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 MINIATURE = "miniature"
 # The full-size backbone's size in FP8, as a fraction of its size in BF16. Layers outside the blocks stay in FP32.
-BACKBONE_IN_FLOAT8 = 0.52
+BACKBONE_FLOAT8_FRACTION = 0.52
 TOKENIZER_ENDINGS = (".json", ".model", ".txt")  # extensions of a tokenizer's files; its folder may also hold weights, such as mT5's
 
 
@@ -45,20 +45,20 @@ class AiprodFamily(Family):
     options: BackboneOptions
     components: Mapping[str, Component]
     is_miniature: bool = False
-    own_magnitudes: tuple[Magnitudes, ...] = ()  # MagCache calibration tables that training left in the model's folder
+    trained_magnitudes: tuple[Magnitudes, ...] = ()  # MagCache calibration tables that training left in the model's folder
 
     @property
-    def absent_fields(self) -> Mapping[str, str]:
+    def unsupported_fields(self) -> Mapping[str, str]:
         """The request fields that this model does not support, each with its error message."""
         return {"modality_direction": f"in {self.name} only one of sound and pictures follows the other; leave it out"}
 
     @property
     def float8_fractions(self) -> Mapping[str, float]:
         """The size of each stage's weights in FP8, as a fraction of their size in BF16."""
-        return dict.fromkeys(("denoiser", "refiner"), BACKBONE_IN_FLOAT8)
+        return dict.fromkeys(("denoiser", "refiner"), BACKBONE_FLOAT8_FRACTION)
 
     @property
-    def tiny_latents(self) -> TinyLatents:
+    def tiny_decoder_format(self) -> TinyLatents:
         """The latent format that a tiny decoder for this model must accept."""
         return TinyLatents(self.grid)
 
@@ -81,7 +81,7 @@ class AiprodFamily(Family):
 
     def shipped_magnitudes(self, call: Denoise | Sample) -> tuple[Magnitudes, ...]:
         """Return the MagCache calibration tables that come with the model."""
-        return shipped_tables(SHIPPED_WEIGHTS.with_name("magnitudes.json")) if self.weights == SHIPPED_WEIGHTS else self.own_magnitudes
+        return shipped_tables(SHIPPED_WEIGHTS.with_name("magnitudes.json")) if self.weights == SHIPPED_WEIGHTS else self.trained_magnitudes
 
     def without_reward(self) -> Family:
         return replace(self, reward=None, components={name: part for name, part in self.components.items() if name != "reward"})
@@ -93,7 +93,7 @@ class AiprodFamily(Family):
     def has(self, name: str) -> bool:
         return name in self.components and self.components[name].exists(name, self.folder_of(name))
 
-    def describe(self, name: str, folder: Path | None) -> Description:
+    def describe(self, name: str, folder: Path | None) -> NetworkDescription:
         return self.components[name].describe(name, folder)
 
     def load(self, name: str, *, narrowed: "Layers | None" = None) -> "nn.Module":
@@ -141,7 +141,7 @@ class AiprodFamily(Family):
 
     def _weight_files(self) -> dict[str, Path]:
         weights = dict(files_in("weights", self.weights, "*.safetensors", "*.json"))
-        for name, folder in self.replaced.items():  # by content: the same files in another folder are the same weights
+        for name, folder in self.replaced_folders.items():  # by content: the same files in another folder are the same weights
             weights |= files_in("weights", folder, f"{name}.safetensors", f"{name}.json")
         return weights
 

@@ -19,7 +19,7 @@ from aiprod_components.values import VideoShape
 # What is shown as the licence of a model that a user has trained.
 OWN_LICENCE = "set by whoever trained it; see README.md in its folder"
 UPSCALE = 2  # the final video's height and width, divided by those of stage 1
-LONGEST = 5  # the frame limit always allows a video this many times as long as the model's default clip
+MAX_LENGTH_FACTOR = 5  # the frame limit always allows a video this many times as long as the model's default clip
 
 
 def fetch_weights(weights: str) -> Path:
@@ -57,7 +57,7 @@ def with_folder(family: AiprodFamily, folder: Path) -> AiprodFamily:
         video=video,
         limits=_widened(family.limits, model, draft=draft),
         sampling=_sampling_of(model),
-        own_magnitudes=read_tables(folder / MAGNITUDES_FILE) if (folder / MAGNITUDES_FILE).is_file() else (),
+        trained_magnitudes=read_tables(folder / MAGNITUDES_FILE) if (folder / MAGNITUDES_FILE).is_file() else (),
         chaining=replace(family.chaining, window=video.num_frames, has_equal_chunks=True),
     )
 
@@ -80,7 +80,7 @@ def _widened(limits: Limits, model: ModelFile, *, draft: VideoShape) -> Limits:
     video = model.video
     return replace(
         limits,
-        max_frames=max(limits.max_frames, LONGEST * (video.num_frames - 1) + 1),
+        max_frames=max(limits.max_frames, MAX_LENGTH_FACTOR * (video.num_frames - 1) + 1),
         min_side=min(limits.min_side, draft.height, draft.width),
         max_side=max(limits.max_side, video.height, video.width),
         max_pixels=max(limits.max_pixels, video.height * video.width),

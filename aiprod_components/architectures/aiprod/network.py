@@ -28,10 +28,10 @@ from aiprod_components.stages.shared_networks import load_once
 from aiprod_components.values import LatentGrid, VideoShape
 
 # The networks are conditioned on the video's size. Audio without a video is given this height and width, in pixels.
-SIDE = 64.0
+AUDIO_ONLY_SIDE = 64.0
 
 # Takes row numbers, and returns a context in which a batch of just those rows is computed with each row's LoRAs.
-LorasOf = Callable[[Sequence[int]], AbstractContextManager[None]]
+LoraContext = Callable[[Sequence[int]], AbstractContextManager[None]]
 
 
 class Row(NamedTuple):
@@ -68,10 +68,10 @@ class FlowNetwork:
         if self._audio is None or audio is None:
             return [RowPrediction(part, None) for part in _clips(self._backbone(images, context, block_mask), images.grid)]
         # Video and audio together: the audio network runs the backbone's blocks alongside its own.
-        velocities = self._audio(self._backbone, images, audio, context, block_mask, self._joined(rows), _hears(rows))
+        velocities = self._audio(self._backbone, images, audio, context, block_mask, self._joined(rows), _video_attends_to_audio(rows))
         return [RowPrediction(*parts) for parts in zip(_clips(velocities.pictures, images.grid), _audios(velocities.sound), strict=True)]
 
-    def predict_cached(self, rows: Sequence[Row], runner: BlockRunner, *, video: VideoShape, loras_of: LorasOf) -> list[RowPrediction]:
+    def predict_cached(self, rows: Sequence[Row], runner: BlockRunner, *, video: VideoShape, loras_of: LoraContext) -> list[RowPrediction]:
         """Predict rows that read or fill the block cache. Each row decides whether it can skip blocks; only the others are computed."""
         images, audio = self._image_tokens(rows, video=video), self._audio_tokens(rows)
         context = self._context(rows, video=video)
@@ -114,7 +114,9 @@ class FlowNetwork:
         if images is None:
             return (self._audio.sound.after_first(first[0], shared[0]),)
         moments = TimeAlignment.of(images, audio)
-        return self._audio.after_first(self._backbone, first, shared, moments, self._block_mask(rows), self._joined(rows), _hears(rows))
+        return self._audio.after_first(
+            self._backbone, first, shared, moments, self._block_mask(rows), self._joined(rows), _video_attends_to_audio(rows)
+        )
 
     def _image_tokens(self, rows: Sequence[Row], *, video: VideoShape) -> Tokens | None:
         queries = [row.pictures for row in rows if row.pictures is not None]
@@ -145,7 +147,9 @@ class FlowNetwork:
         return Context(
             prompt_embeds=torch.cat([F.pad(row.embeds, (0, 0, 0, longest - row.embeds.shape[1])) for row in rows]),
             mask=torch.cat([F.pad(row.mask, (0, longest - row.mask.shape[1])) for row in rows]),
-            size=torch.tensor([[video.height or SIDE, video.width or SIDE, video.frame_rate]], device=self._device).expand(len(rows), -1),
+            size=torch.tensor(
+                [[video.height or AUDIO_ONLY_SIDE, video.width or AUDIO_ONLY_SIDE, video.frame_rate]], device=self._device
+            ).expand(len(rows), -1),
         )
 
     def _block_mask(self, rows: Sequence[Row]) -> Float[Tensor, "B K"] | None:
@@ -182,7 +186,7 @@ def load_audio_stream(family: AiprodFamily, name: str, *, device: torch.device) 
     return load_once(StageNetwork(family, "denoiser", name), load, device=device)
 
 
-def _hears(rows: Sequence[Row]) -> bool:
+def _video_attends_to_audio(rows: Sequence[Row]) -> bool:
     """Return whether the video attends to the audio. In training, video follows given audio, and generated audio follows video."""
     return not any(row.sound.sigma.any() for row in rows if row.sound is not None)
 

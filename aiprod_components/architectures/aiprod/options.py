@@ -11,30 +11,30 @@ from aiprod_components.families.options import (
     FLOAT8,
     CacheThreshold,
     CudaGraphs,
+    MemorySaving,
     Options,
-    Saving,
     check_cache_threshold,
     check_cuda_graphs,
-    word_lack_of_bfloat16,
+    describe_missing_bfloat16,
 )
 from aiprod_components.kernels.attention_backends import ATTENTION_DESCRIPTION, ATTENTIONS, check_precision
 
 # The descriptions of the options `precision` and `reference` in the config reference.
-PRECISION = (
+PRECISION_HELP = (
     "Of the blocks: float32, bfloat16 or float8. auto is bfloat16 for `aiprod` on a CUDA GPU that multiplies it, and else float32. "
     "float8 stores their weights in FP8, and computes in bfloat16 on such a GPU, and else in float32."
 )
-REFERENCE = "Compute without fused kernels and shared noise levels, in fixed VAE tiles, and take precision auto as float32."
+REFERENCE_HELP = "Compute without fused kernels and shared noise levels, in fixed VAE tiles, and take precision auto as float32."
 
 
 @dataclass(frozen=True)
 class BackboneOptions(Options):
     """How the denoiser and the refiner compute their blocks."""
 
-    precision: Annotated[str, Field(description=PRECISION)] = AUTO
+    precision: Annotated[str, Field(description=PRECISION_HELP)] = AUTO
     compile: Annotated[bool, Field(description="Compile the blocks, at the first request of every shape.")] = False
     cache: CacheThreshold = 0.0
-    reference: Annotated[bool, Field(description=REFERENCE)] = field(default=False, kw_only=True)
+    reference: Annotated[bool, Field(description=REFERENCE_HELP)] = field(default=False, kw_only=True)
     attention: Annotated[str, Field(description=ATTENTION_DESCRIPTION)] = field(default=AUTO, kw_only=True)
     cuda_graphs: CudaGraphs = field(default=False, kw_only=True)
 
@@ -50,14 +50,14 @@ class BackboneOptions(Options):
         check_cache_threshold(self.cache)
         check_cuda_graphs(self.cuda_graphs, compiles=self.compile)
 
-    def savings(self) -> list[Saving]:
+    def savings(self) -> list[MemorySaving]:
         """Return the changes of options that would save GPU memory, and the stages that each affects."""
         if self.precision == FLOAT8 or self.compile:
             return []
-        return [Saving("precision", FLOAT8, ("denoiser", "refiner"))]
+        return [MemorySaving("precision", FLOAT8, ("denoiser", "refiner"))]
 
     def error_without_bfloat16(self, gpu: str) -> str | None:
         """Return the error message for a GPU without BF16, or None if these options do not need BF16."""
         if self.precision != "bfloat16":
             return None
-        return word_lack_of_bfloat16(self.precision, gpu, way_out="leave precision out")
+        return describe_missing_bfloat16(self.precision, gpu, way_out="leave precision out")

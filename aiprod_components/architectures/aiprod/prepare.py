@@ -19,9 +19,9 @@ RECOMPILE_LIMIT = 64  # recompilation limit of a block; beyond PyTorch's default
 
 def read_backbone(family: AiprodFamily, name: str, *, device: torch.device) -> HybridBackbone:
     """Load a backbone into RAM, prepared for `device`. For BF16, layers are cast while they are read."""
-    # `narrowed` selects the layers to cast to BF16: the blocks' linear layers and convolutions (`_products`).
+    # `narrowed` selects the layers to cast to BF16: the blocks' linear layers and convolutions (`_matmul_layers`).
     is_narrowed = dtype_of_blocks(family.options, device) == torch.bfloat16
-    backbone = family.load(name, narrowed=_products if is_narrowed else None)
+    backbone = family.load(name, narrowed=_matmul_layers if is_narrowed else None)
     return prepare_backbone(cast(HybridBackbone, backbone), family.options, device=device)
 
 
@@ -29,7 +29,7 @@ def prepare_backbone(backbone: HybridBackbone, options: BackboneOptions, *, devi
     """Apply the options in place and return the backbone. Raises ConfigError."""
     blocks = _blocks(backbone)
     dtype = dtype_of_blocks(options, device)
-    for layer in _products(backbone):
+    for layer in _matmul_layers(backbone):
         layer.to(dtype)
     if options.precision == FLOAT8:
         check_float8(options.precision, device)
@@ -37,8 +37,8 @@ def prepare_backbone(backbone: HybridBackbone, options: BackboneOptions, *, devi
     if dtype == torch.bfloat16:
         # Hooks cast the inputs of these layers to BF16, so that norms and the residual stream stay in FP32. Autocast
         # is not used: it would keep the weights in FP32, and round the token positions.
-        for layer in _products(backbone):
-            layer.register_forward_pre_hook(_narrow_input)
+        for layer in _matmul_layers(backbone):
+            layer.register_forward_pre_hook(_cast_input)
         for layer in blocks.modules():
             if isinstance(layer, AttentionBlock | ConvolutionBlock):
                 layer.layer_dtype = torch.bfloat16
@@ -61,7 +61,7 @@ def _blocks(backbone: HybridBackbone) -> nn.ModuleList:
     return nn.ModuleList([*backbone.attention_blocks, *backbone.convolution_blocks])
 
 
-def _products(backbone: HybridBackbone) -> list[nn.Module]:
+def _matmul_layers(backbone: HybridBackbone) -> list[nn.Module]:
     """Return the layers of the blocks that compute matrix products: linear layers and convolutions."""
     return [layer for layer in _blocks(backbone).modules() if isinstance(layer, nn.Linear | nn.Conv3d)]
 
@@ -86,5 +86,5 @@ def _multiplies_bfloat16(device: torch.device) -> bool:
     return device.type == "meta" or (device.type == "cuda" and not lacks_bfloat16(device))
 
 
-def _narrow_input(layer: nn.Module, given: tuple[Tensor, ...]) -> Tensor:
+def _cast_input(layer: nn.Module, given: tuple[Tensor, ...]) -> Tensor:
     return given[0].to(torch.bfloat16)

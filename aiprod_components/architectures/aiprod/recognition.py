@@ -6,43 +6,43 @@ from pathlib import Path
 from aiprod_components.architectures.hf.hub_folder import INDEX
 from aiprod_components.architectures.hf.unserved import MODULAR_INDEX
 from aiprod_components.errors import CheckpointError
-from aiprod_components.families.base import RANDOM
+from aiprod_components.families.base import RANDOM_WEIGHTS
 from aiprod_components.families.model_file import FAMILY, MODEL_FILE
 from aiprod_components.hub.catalogue import CATALOGUE, short_name
 from aiprod_components.hub.repositories import find_name, is_named
 
 DENOISER_CONFIG = "denoiser.json"  # marks an AIPROD v2 model, as `model.json` (`MODEL_FILE`) does
-OF_DIFFUSERS = {INDEX, MODULAR_INDEX}  # index files that mark a diffusers model
+DIFFUSERS_INDEX_FILES = {INDEX, MODULAR_INDEX}  # index files that mark a diffusers model
 
 
-def holds_aiprod(weights: str) -> bool:
+def is_aiprod_model(weights: str) -> bool:
     """Return whether `weights`, a folder or a name on the hub, is an AIPROD v2 model. Downloads no file. Raises CheckpointError."""
-    marks = _find_marks(weights)
-    return bool(marks) and marks.isdisjoint(OF_DIFFUSERS)
+    marks = _find_marker_files(weights)
+    return bool(marks) and marks.isdisjoint(DIFFUSERS_INDEX_FILES)
 
 
 def default_name(weights: str) -> str | None:
     """Return the default family name if `aiprod train --new-model` made these weights, else None."""
-    return FAMILY if MODEL_FILE in _find_marks(weights) else None
+    return FAMILY if MODEL_FILE in _find_marker_files(weights) else None
 
 
 def check_layout(name: str, weights: str) -> None:
     """Raise CheckpointError if a built-in name of AIPROD v2 is given to a model of diffusers."""
-    marks = _find_marks(weights)
-    if marks and marks <= OF_DIFFUSERS:
+    marks = _find_marker_files(weights)
+    if marks and marks <= DIFFUSERS_INDEX_FILES:
         problem = f"name {name} is kept for AIPROD v2, and {weights} holds another architecture"
         raise CheckpointError(f"{problem}; give the model a name of its own")
 
 
-def _find_marks(weights: str) -> set[str]:
+def _find_marker_files(weights: str) -> set[str]:
     """Return which of the marker files, whose names reveal a model's layout, the weights contain."""
-    if weights == RANDOM:
+    if weights == RANDOM_WEIGHTS:
         return set()
     # The models of the built-in catalogue are all in diffusers' layout. A name may end in `@REVISION`.
     is_listed = weights.partition("@")[0] in CATALOGUE or short_name(weights)
     if is_listed and is_named(weights):
         return {INDEX}  # known without asking the hub
-    marks = {MODEL_FILE, DENOISER_CONFIG, *OF_DIFFUSERS}
+    marks = {MODEL_FILE, DENOISER_CONFIG, *DIFFUSERS_INDEX_FILES}
     if (name := find_name(weights)) is not None:
         return marks.intersection(name.sizes)  # `sizes` is keyed by the repository's file names
     return {file for file in marks if os.path.lexists(Path(weights, file))}

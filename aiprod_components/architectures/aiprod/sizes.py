@@ -11,7 +11,7 @@ from aiprod_components.architectures.aiprod.recognition import DENOISER_CONFIG, 
 from aiprod_components.calls import Guidance
 from aiprod_components.diffusion.schedulers import TokenShift, shifted_flow
 from aiprod_components.errors import CheckpointError, checkpoint_errors
-from aiprod_components.families.base import RANDOM, Chaining, Family, Limits, SamplingDefaults
+from aiprod_components.families.base import RANDOM_WEIGHTS, Chaining, Family, Limits, SamplingDefaults
 from aiprod_components.families.components import Component
 from aiprod_components.families.model_file import FAMILY, MODEL_FILE
 from aiprod_components.families.options import AUTO
@@ -34,9 +34,9 @@ from aiprod_components.models.configs import (
 )
 from aiprod_components.values import LatentGrid, VideoShape
 
-AUDIO = ("audio_vae", "sound_stream", "vocoder")  # the audio networks; a model that lacks any of them makes silent videos
+AUDIO_NETWORKS = ("audio_vae", "sound_stream", "vocoder")  # the audio networks; a model that lacks any of them makes silent videos
 
-DECODED_BYTES = 64 * 2**20  # limit on a video's decoded frames, which are sent between stages and all end up in the decoder's memory
+MAX_DECODED_BYTES = 64 * 2**20  # limit on a video's decoded frames, which are sent between stages and all end up in the decoder's memory
 # Each network's config class, and its full-size config for random weights. Networks without one need trained weights.
 COMPONENTS = {
     "text_encoder": Component(TextEncoderConfig, TEXT_ENCODER),
@@ -58,7 +58,7 @@ COMPONENTS = {
 
 
 def make(name: str, weights: str | None, options: BackboneOptions) -> Family:
-    """Build the family `name`. `weights` is a folder, a name on the hub, `RANDOM`, or None for the built-in miniature."""
+    """Build the family `name`. `weights` is a folder, a name on the hub, `RANDOM_WEIGHTS`, or None for the built-in miniature."""
     if weights is not None:
         check_layout(name, weights)
     is_miniature = _is_miniature(name, weights)
@@ -73,7 +73,7 @@ def make(name: str, weights: str | None, options: BackboneOptions) -> Family:
 
 def _check_optional(family: Family) -> None:
     """Raise CheckpointError if an optional network has a config but no weights: it would be left out unnoticed."""
-    for network in (*AUDIO, "reward"):
+    for network in (*AUDIO_NETWORKS, "reward"):
         if family.weights is not None and (config := family.weights / f"{network}.json").is_file() and not family.has(network):
             raise CheckpointError(f"{config} has no {network}.safetensors beside it; fetch that file, or delete the config to do without")
 
@@ -84,7 +84,7 @@ def _is_miniature(name: str, weights: str | None) -> bool:
     A folder with a `model.json` never has. Otherwise a built-in name decides, and for any other name the denoiser's
     config.
     """
-    if weights is None or weights == RANDOM:
+    if weights is None or weights == RANDOM_WEIGHTS:
         return name == MINIATURE
     folder = fetch_weights(weights)
     if (folder / MODEL_FILE).exists():
@@ -104,7 +104,7 @@ def _denoiser_config(folder: Path) -> BackboneConfig:
 
 def _with_audio(family: Family) -> Family:
     """Enable audio if the family has all audio networks."""
-    if not all(family.has(network) for network in AUDIO):
+    if not all(family.has(network) for network in AUDIO_NETWORKS):
         return family
     config = AudioVAEConfig(**family.describe("audio_vae", family.folder_of("audio_vae")).config)
     return replace(family, grid=replace(family.grid, audio_rate=config.latent_rate))
@@ -113,7 +113,7 @@ def _with_audio(family: Family) -> Family:
 def _full_size(weights: str | None, options: BackboneOptions) -> Family:
     """Raises CheckpointError without `weights`, so that random ones are never served by accident."""
     if weights is None:
-        raise CheckpointError(f"family aiprod ships no weights: name a folder of trained ones, or {RANDOM!r} for random ones")
+        raise CheckpointError(f"family aiprod ships no weights: name a folder of trained ones, or {RANDOM_WEIGHTS!r} for random ones")
     specified = AiprodFamily(
         name=FAMILY,
         title="AIPROD v2: 30 attention + 18 convolution blocks, width 768",
@@ -127,13 +127,13 @@ def _full_size(weights: str | None, options: BackboneOptions) -> Family:
             refinement_sigmas=(0.909375, 0.725, 0.421875, 0.0),
             distilled_sigmas=(1.0, 0.99375, 0.9875, 0.98125, 0.975, 0.909375, 0.725, 0.421875, 0.0),
         ),
-        chaining=Chaining(window=97, overlap=3, decoded_bytes=DECODED_BYTES),
+        chaining=Chaining(window=97, overlap=3, decoded_bytes=MAX_DECODED_BYTES),
         attention_blocks=BACKBONE.attention_blocks,
         video=VideoShape(num_frames=97, height=512, width=768, frame_rate=24.0),
         components=COMPONENTS,
         options=options,
     )
-    if weights == RANDOM:  # they stand for a new model
+    if weights == RANDOM_WEIGHTS:  # they stand for a new model
         return replace(specified, chaining=replace(specified.chaining, has_equal_chunks=True))
     return with_folder(specified, fetch_weights(weights))
 
@@ -153,7 +153,7 @@ def _miniature(weights: str | None, options: BackboneOptions) -> Family:
             refinement_sigmas=(0.4, 0.25, 0.1, 0.0),
             distilled_sigmas=shifted_flow(8, shift=0.5),
         ),
-        chaining=Chaining(window=33, overlap=3, decoded_bytes=DECODED_BYTES),
+        chaining=Chaining(window=33, overlap=3, decoded_bytes=MAX_DECODED_BYTES),
         attention_blocks=5,
         has_flat_world=True,
         video=VideoShape(num_frames=33, height=128, width=128, frame_rate=16.0),

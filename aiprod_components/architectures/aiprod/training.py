@@ -14,7 +14,7 @@ from torch import Tensor, nn
 from aiprod_components.architectures.aiprod.family import AiprodFamily
 from aiprod_components.diffusion.conditioning import GuideTokens, guide_tokens
 from aiprod_components.diffusion.positions import grid_positions, guide_positions
-from aiprod_components.families.training import NOTHING_GIVEN, Defaults, Placement, Training
+from aiprod_components.families.training import NO_EXTRA_INPUTS, Defaults, Placement, Training
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.miniature.input_images import looks_like_training_data
 from aiprod_components.models.activations import activation_bytes
@@ -24,12 +24,14 @@ from aiprod_components.models.checkpoint import save_model
 from aiprod_components.tensors import PromptEmbeds
 from aiprod_components.values import VideoShape
 
-# The defaults for fine-tuning the miniature. `steps_a_clip` is how often training sees each clip.
-MINIATURE = Defaults(learning_rate=1e-3, batch=4, steps_a_clip=200, min_steps=300, max_steps=2000, checkpointing=False, uses_muon=True)
+# The defaults for fine-tuning the miniature. `repeats_per_clip` is how often training sees each clip.
+MINIATURE_DEFAULTS = Defaults(
+    learning_rate=1e-3, batch=4, repeats_per_clip=200, min_steps=300, max_steps=2000, checkpointing=False, uses_muon=True
+)
 # The defaults for teaching the miniature a new word. The word gets LoRA factors of its own, so the other factors need
 # to change little, and the learning rate is lower. `noise_spread` widens the distribution of training noise levels:
 # the prompt decides shapes and colours at levels from 0.8 to 0.99, which are otherwise rarely drawn.
-NEW_WORD = replace(MINIATURE, learning_rate=3e-4, rank=8, steps_a_clip=80, composition=1.0, noise_spread=1.6)
+NEW_WORD_DEFAULTS = replace(MINIATURE_DEFAULTS, learning_rate=3e-4, rank=8, repeats_per_clip=80, composition=1.0, noise_spread=1.6)
 # Prompts without the new word, on which the model should behave as before.
 ORDINARY_PROMPTS = SHIPPED_WEIGHTS.with_name("ordinary_prompts.txt")
 
@@ -55,7 +57,7 @@ class AiprodNetwork:
         video: VideoShape,
         reference: Float[Tensor, "B C T h w"] | None,
         sound: Float[Tensor, "B L C"] | None = None,
-        given: Mapping[str, Tensor] = NOTHING_GIVEN,
+        extra_inputs: Mapping[str, Tensor] = NO_EXTRA_INPUTS,
     ) -> Float[Tensor, "B N C"]:
         assert sound is None, "planning refuses sound for this network"
         tokens = tokens_of(
@@ -87,7 +89,11 @@ def _save(network: HybridBackbone, weights: Mapping[str, Tensor], path: Path) ->
 def _defaults(family: AiprodFamily, teaches_word: bool) -> Defaults:
     if not family.has_flat_world:
         return Defaults()
-    return replace(NEW_WORD, ordinary_prompts=tuple(ORDINARY_PROMPTS.read_text("utf-8").splitlines())) if teaches_word else MINIATURE
+    return (
+        replace(NEW_WORD_DEFAULTS, ordinary_prompts=tuple(ORDINARY_PROMPTS.read_text("utf-8").splitlines()))
+        if teaches_word
+        else MINIATURE_DEFAULTS
+    )
 
 
 def _warning(family: AiprodFamily, images: Iterable[UInt8[np.ndarray, "H W 3"]]) -> str | None:

@@ -11,7 +11,7 @@ from aiprod_components.stages.base import Progress
 from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.tensors import Latents
 
-DEFAULT = "upsampler"  # the network that doubles height and width; it is loaded at start, the others at first use
+DEFAULT_UPSAMPLER = "upsampler"  # the network that doubles height and width; it is loaded at start, the others at first use
 
 
 class Upsampler:
@@ -20,7 +20,7 @@ class Upsampler:
     def __init__(self, family: Family, *, device: torch.device) -> None:
         self._family, self._device = family, device
         self._networks: dict[str, nn.Module] = {}
-        self._network(DEFAULT)
+        self._network(DEFAULT_UPSAMPLER)
 
     @torch.inference_mode()
     def run(self, call: Upsample, progress: Progress) -> Latents:

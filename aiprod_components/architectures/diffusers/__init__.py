@@ -9,7 +9,7 @@ from typing import Any
 
 from aiprod_components.architectures.diffusers.options import DiffusersOptions
 from aiprod_components.families.architecture import Architecture, Lazy, StageCode
-from aiprod_components.families.base import RANDOM, Family
+from aiprod_components.families.base import RANDOM_WEIGHTS, Family
 from aiprod_components.stages import OPTICAL_FLOW, PROMPT_ENHANCER
 
 
@@ -25,11 +25,11 @@ def _attention_of(family: Any) -> str | None:
 
 
 # In a `StageCode`, the tuple lists name prefixes: the stage loads every part of the model whose name starts with one
-# of them. `exists` says whether a model has the stage, `batches` whether it batches requests, and `shards` whether it
-# can span several GPUs. `form` names how the stage modifies its network after loading.
+# of them. `exists` says whether a model has the stage, `can_batch` whether it batches requests, and `can_shard` whether it
+# can span several GPUs. `modification` names how the stage modifies its network after loading.
 ARCHITECTURE = Architecture[Family](
     name="diffusers",
-    claims=lambda args: args.get("weights", RANDOM) != RANDOM,
+    recognizes=lambda args: args.get("weights", RANDOM_WEIGHTS) != RANDOM_WEIGHTS,
     options=DiffusersOptions,
     make=Lazy(f"{__name__}.family:make"),
     stages={
@@ -39,19 +39,21 @@ ARCHITECTURE = Architecture[Family](
             f"{__name__}.vae_encoder:DiffusersVAEEncoder",
             ("vae", "image_encoder", "image_processor", "feature_extractor"),
             exists=lambda family: family.kind.image_pipeline is not None,
-            form=partial(_half_of_vae, "encoder"),
+            modification=partial(_half_of_vae, "encoder"),
         ),
-        "denoiser": StageCode(f"{__name__}.denoiser:DiffusersDenoiser", ("transformer",), batches=True, shards=True, form=_attention_of),
+        "denoiser": StageCode(
+            f"{__name__}.denoiser:DiffusersDenoiser", ("transformer",), can_batch=True, can_shard=True, modification=_attention_of
+        ),
         "denoiser_2": StageCode(
             f"{__name__}.denoiser:SecondDenoiser",
             ("transformer_2",),
             exists=lambda family: family.options.split,
-            batches=True,
-            shards=True,
-            form=_attention_of,
+            can_batch=True,
+            can_shard=True,
+            modification=_attention_of,
         ),
         "vae_decoder": StageCode(
-            f"{__name__}.vae_decoder:DiffusersVAEDecoder", ("vae",), shards=True, form=partial(_half_of_vae, "decoder")
+            f"{__name__}.vae_decoder:DiffusersVAEDecoder", ("vae",), can_shard=True, modification=partial(_half_of_vae, "decoder")
         ),
         "optical_flow": OPTICAL_FLOW,
     },
@@ -59,5 +61,14 @@ ARCHITECTURE = Architecture[Family](
     preloads=("diffusers.pipelines.pipeline_utils",),
     outline=Lazy(f"{__name__}.outline:outline"),
     training=Lazy(f"{__name__}.training:TRAINING"),
-    trained=("wan2.2-5b", "wan2.2-t2v", "wan2.2-i2v", "wan2.1-1.3b", "wan2.1-14b", "wan2.1-i2v-480p", "wan2.1-i2v-720p", "wan2.1-flf2v"),
+    trainable_models=(
+        "wan2.2-5b",
+        "wan2.2-t2v",
+        "wan2.2-i2v",
+        "wan2.1-1.3b",
+        "wan2.1-14b",
+        "wan2.1-i2v-480p",
+        "wan2.1-i2v-720p",
+        "wan2.1-flf2v",
+    ),
 )

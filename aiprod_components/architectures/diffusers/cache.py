@@ -1,6 +1,6 @@
 """Connect diffusers' transformers to the block cache (`stages/block_cache.py`), which skips blocks by reusing an earlier result.
 
-A `Build` (see `builds.py`) names a transformer's lists of blocks. Besides the main list, some models have early
+A `TransformerLayout` (see `builds.py`) names a transformer's lists of blocks. Besides the main list, some models have early
 blocks (run before image and prompt tokens are joined), text blocks (for the prompt only) or control blocks (VACE's,
 whose outputs are called hints). A forward pass that is skipped entirely skips these too.
 """
@@ -12,36 +12,48 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from aiprod_components.architectures.diffusers.builds import Build
-from aiprod_components.architectures.hf.routed_blocks import PROMPT, VIDEO, RoutedBlocks, intercepted, running
+from aiprod_components.architectures.diffusers.builds import TransformerLayout
+from aiprod_components.architectures.hf.routed_blocks import (
+    PROMPT_ARGUMENT,
+    VIDEO_ARGUMENT,
+    RoutedBlocks,
+    intercept_blocks,
+    route_to_runner,
+)
 from aiprod_components.stages.block_cache import BlockRunner, Streams
 
 
-def route_blocks(transformer: nn.Module, build: Build) -> None:
+def route_blocks(transformer: nn.Module, layout: TransformerLayout) -> None:
     """Wrap the transformer's block lists, so that each forward pass can choose which blocks to compute."""
-    for name in filter(None, (*build.blocks, build.early_blocks, build.text_blocks, build.control_blocks)):
+    for name in filter(None, (*layout.blocks, layout.early_blocks, layout.text_blocks, layout.control_blocks)):
         setattr(transformer, name, RoutedBlocks(getattr(transformer, name)))
 
 
 @contextmanager
-def running_blocks(runner: BlockRunner, transformer: Any, build: Build) -> Iterator[None]:
+def running_blocks(runner: BlockRunner, transformer: Any, layout: TransformerLayout) -> Iterator[None]:
     """Let `runner` skip the blocks, or cache their result, in the forward pass that runs inside this context."""
 
     def lists(*names: str | None) -> list[RoutedBlocks]:
         return [getattr(transformer, name) for name in names if name]
 
-    early = _EarlyTokens(text_first=build.text_first)
-    # The tokens that a block returns, in order. `build.stream` is the index of the video tokens.
-    returns = [VIDEO] if not build.has_text else [PROMPT, VIDEO] if build.stream else [VIDEO, PROMPT]
+    early = _EarlyTokens(text_first=layout.text_first)
+    # The tokens that a block returns, in order. `layout.stream` is the index of the video tokens.
+    returns = (
+        [VIDEO_ARGUMENT]
+        if not layout.has_text
+        else [PROMPT_ARGUMENT, VIDEO_ARGUMENT]
+        if layout.stream
+        else [VIDEO_ARGUMENT, PROMPT_ARGUMENT]
+    )
     with ExitStack() as routes:
         if runner.is_skipped:
-            routes.enter_context(intercepted(lists(build.early_blocks, build.text_blocks), _unchanged))
+            routes.enter_context(intercept_blocks(lists(layout.early_blocks, layout.text_blocks), _unchanged))
             # A control hint for the last block's output is not part of the cached result, so it must be computed again.
-            if build.control_blocks and len(transformer.blocks) - 1 not in transformer.config.vace_layers:
-                routes.enter_context(intercepted(lists(build.control_blocks), _no_hint))
+            if layout.control_blocks and len(transformer.blocks) - 1 not in transformer.config.vace_layers:
+                routes.enter_context(intercept_blocks(lists(layout.control_blocks), _no_hint))
         elif not runner.is_plain and not runner.threshold:  # this pass is cached so that a later one can be skipped
-            routes.enter_context(intercepted(lists(build.early_blocks), early.note))
-        routes.enter_context(running(runner, lists(*build.blocks), returns=returns, entering=early.restore))
+            routes.enter_context(intercept_blocks(lists(layout.early_blocks), early.note))
+        routes.enter_context(route_to_runner(runner, lists(*layout.blocks), returns=returns, entering=early.restore))
         yield
 
 
@@ -54,7 +66,7 @@ class _EarlyTokens:
 
     def note(self, block: nn.Module, *args: Any, **kwargs: Any) -> Any:
         if self._tokens is None:
-            self._tokens = args[0] if args else kwargs[VIDEO]
+            self._tokens = args[0] if args else kwargs[VIDEO_ARGUMENT]
         return block(*args, **kwargs)
 
     def restore(self, entered: Streams) -> Streams:
@@ -67,7 +79,7 @@ class _EarlyTokens:
 
 def _unchanged(block: nn.Module, *args: Any, **kwargs: Any) -> Any:
     """Return a block's tokens as they came. FLUX.2 passes them by name, and gets the prompt's back too."""
-    return args[0] if args else (kwargs[PROMPT], kwargs[VIDEO])
+    return args[0] if args else (kwargs[PROMPT_ARGUMENT], kwargs[VIDEO_ARGUMENT])
 
 
 def _no_hint(block: nn.Module, tokens: Tensor, prompt: Tensor, control: Tensor, *_: Any) -> tuple[Tensor, Tensor]:

@@ -14,7 +14,7 @@ from aiprod_components.architectures.diffusers.loop import LoopState, Predict, p
 from aiprod_components.architectures.diffusers.network import PassRequest, Predicted, Transformers
 from aiprod_components.architectures.diffusers.parts import outline_parts
 from aiprod_components.architectures.diffusers.pipeline import PartialPipeline
-from aiprod_components.architectures.hf.preview import ColourMap, as_grid, fit_colours, load_colours, normalize
+from aiprod_components.architectures.hf.preview import ColourMap, as_grid, fit_colour_map, load_colour_map, normalize
 from aiprod_components.calls import Pause, Sample, SampleRest
 from aiprod_components.errors import InvalidRequestError, NumericalError
 from aiprod_components.families.weight_sizes import arriving_bytes
@@ -39,7 +39,7 @@ class _SteppingTransformers(Transformers):
     def step(self, states: Sequence[LoopState]) -> list[LoopState]:
         subgroup = computing_subgroup()
         # Whether the two guidance passes run side by side, each on half of the subgroup's ranks.
-        divides_passes = subgroup is not None and self.division.divides_passes(subgroup.group.size())
+        divides_passes = subgroup is not None and self.parallelism.divides_passes(subgroup.group.size())
         return _take_steps(self.pipeline, states, self.predict, divides_passes=divides_passes)
 
     def without_step_inputs(self, state: LoopState) -> LoopState:
@@ -58,7 +58,7 @@ class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
         self._family, self._device = family, device
         # Previews come from the tiny decoder if there is one, and otherwise from a map of latents to colours.
         self._tiny = load_tiny_decoder(family, device=device)
-        self._colours = None if self._tiny else load_colours(family, _fit_colours)
+        self._colours = None if self._tiny else load_colour_map(family, _fit_colours)
         self._transformers: _SteppingTransformers = self._build_on_ranks(
             partial(_SteppingTransformers, family, self.stage), ranks, device=device
         )
@@ -106,7 +106,7 @@ class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
         """Take one step for each state. Raises ValueError unless all are of one kind."""
         if len({self.kind(state) for state in states}) != 1:
             raise ValueError("states of one step must have one video shape, the same kind of pictures and guidance, and the same LoRAs")
-        divides_passes = self._ranks is not None and self._transformers.division.divides_passes(self._ranks.count)
+        divides_passes = self._ranks is not None and self._transformers.parallelism.divides_passes(self._ranks.count)
         return _take_steps(self._pipeline, states, self._predict, divides_passes=divides_passes)
 
     def _predict(self, passes: list[PassRequest]) -> list[Predicted]:
@@ -120,7 +120,7 @@ class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
 
     @torch.inference_mode()
     def predict_result(self, before: LoopState, after: LoopState) -> TensorTree:
-        if after.heading is None:
+        if after.predicted_clean is None:
             raise InvalidRequestError(
                 "draft needs a step of the first transformer; lower boundary_ratio, or leave draft out", field="draft"
             )
@@ -143,15 +143,15 @@ class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
         return replace(state, **values, cached=cached, asked=asked)
 
     def preview(self, before: LoopState, after: LoopState) -> UInt8[Tensor, "T h w 3"] | None:
-        if self._tiny is not None and after.heading is not None:
+        if self._tiny is not None and after.predicted_clean is not None:
             with torch.inference_mode():
                 latents = skip_to_end(self._pipeline, after).result[0][0]  # with a given first frame, which later frames depend on
             return self._tiny.preview(normalize(self._pipeline.vae, latents.cpu()))
-        if self._colours is None or after.heading is None:
+        if self._colours is None or after.predicted_clean is None:
             return None
         _, *shape = self._family.grid.shape_of(after.call.video)
         order, channels = self._family.kind.latents, self._colours.channels
-        grid = as_grid(after.heading, order=order, channels=channels, shape=(shape[0], shape[1], shape[2]))
+        grid = as_grid(after.predicted_clean, order=order, channels=channels, shape=(shape[0], shape[1], shape[2]))
         return self._colours.frames(grid[:, :, after.call.references :])
 
 
@@ -201,4 +201,4 @@ def _as_checkpoint(state: LoopState, **more: Any) -> TensorTree:
 
 
 def _fit_colours(vae: Any) -> ColourMap | None:
-    return None if hasattr(vae, "bn") else fit_colours(vae.float())  # FLUX.2 normalizes each place of a token by itself
+    return None if hasattr(vae, "bn") else fit_colour_map(vae.float())  # FLUX.2 normalizes each place of a token by itself

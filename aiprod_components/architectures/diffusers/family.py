@@ -9,23 +9,23 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from aiprod_components.architectures.diffusers import ARCHITECTURE
-from aiprod_components.architectures.diffusers.builds import BUILDS, Build
+from aiprod_components.architectures.diffusers.builds import TRANSFORMER_LAYOUTS, TransformerLayout
 from aiprod_components.architectures.diffusers.kinds import (
     EDITING,
     KINDS,
-    LARGE,
+    MAX_480P_PIXELS,
     PARTIAL_GUIDANCE,
     RARE_FIELDS,
     WAN,
     WAN_IMAGE,
     WAN_VACE,
-    Kind,
+    ModelKind,
     find_kind,
 )
 from aiprod_components.architectures.diffusers.loras import LoraReader, make_lora_reader
 from aiprod_components.architectures.diffusers.options import DiffusersOptions
 from aiprod_components.architectures.diffusers.schedule import noise_levels
-from aiprod_components.architectures.diffusers.sparsity import VSA, Sparse
+from aiprod_components.architectures.diffusers.sparsity import VSA, SparseConfig
 from aiprod_components.architectures.hf.family import FolderFamily, check_packages, check_single_files
 from aiprod_components.architectures.hf.folder import (
     GGUF,
@@ -44,8 +44,8 @@ from aiprod_components.calls import Denoise, Guidance, Sample, SampleRest, Sched
 from aiprod_components.calls.partial_guidance import PASSES, PartialGuidance
 from aiprod_components.errors import CheckpointError, ConfigError, checkpoint_errors, repair_hint
 from aiprod_components.families.base import Family, Limits, SamplingDefaults
-from aiprod_components.families.components import Description
-from aiprod_components.families.division import GUIDANCE, Division
+from aiprod_components.families.components import NetworkDescription
+from aiprod_components.families.division import GUIDANCE_PARALLEL, ParallelConfig
 from aiprod_components.families.magnitudes import Magnitudes, shipped_tables
 from aiprod_components.families.options import AUTO
 from aiprod_components.hub.repositories import is_named
@@ -63,9 +63,9 @@ if TYPE_CHECKING:
     from aiprod_components.lora.files import Lora
 
 LIBRARIES = ("diffusers", "transformers")  # the libraries that a model's parts may come from
-WEIGHTED = "config.json"  # a part (a subfolder, such as `vae`) has this file only if it has weights
+NETWORK_CONFIG_FILE = "config.json"  # a part (a subfolder, such as `vae`) has this file only if it has weights
 # For each request field that a model may not support: the end of the error message, which follows the model's name.
-ABSENT = {
+UNSUPPORTED_FIELDS = {
     "image": "begins with text alone; leave it out, or name a model that takes a picture",
     "first_frame_model": "begins with text alone; leave it out, or name a model that takes a picture",
     "image_strength": "keeps the picture as it is; leave it out",
@@ -82,13 +82,13 @@ ABSENT = {
 }
 # The networks that LoRAs apply to. If a model has two, the second handles the low noise levels.
 TRANSFORMER, TRANSFORMER_2 = "transformer", "transformer_2"
-NOISES = {TRANSFORMER: "high", TRANSFORMER_2: "low"}  # the noise levels that each transformer handles
-POOLS = {Sample.stage: TRANSFORMER, SampleRest.stage: TRANSFORMER_2}  # the transformer of each stage, with the option `split`
+TRANSFORMER_NOISE = {TRANSFORMER: "high", TRANSFORMER_2: "low"}  # the noise levels that each transformer handles
+STAGE_TRANSFORMERS = {Sample.stage: TRANSFORMER, SampleRest.stage: TRANSFORMER_2}  # the transformer of each stage, with the option `split`
 # The spatial compression of CogVideoX's VAE. It gives the one video size that the model's learned positions fit.
-VAE_SPACE = 8
-UMT5_EMBEDDINGS = 0.185  # fraction of UMT5's weights that is in its embeddings, a single layer
+COGVIDEOX_VAE_COMPRESSION = 8
+UMT5_EMBEDDING_FRACTION = 0.185  # fraction of UMT5's weights that is in its embeddings, a single layer
 BLOCKS_ON_GPU = 2  # blocks of an offloaded transformer on the GPU: one computes while the next is copied
-AROUND_BLOCKS = 0.017  # fraction of Wan's weights outside its blocks; these stay on the GPU for the whole pass
+OUTSIDE_BLOCKS_FRACTION = 0.017  # fraction of Wan's weights outside its blocks; these stay on the GPU for the whole pass
 FEW_STEPS_SHIFT = 5.0  # the flow shift at which lightx2v distilled Wan's LoRAs, with the Euler sampler
 # Wan's latent formats, by the pixels along one side of a token (2 x 2 latents). Wan 2.2 A14B and SkyReels use Wan 2.1's.
 WAN_LATENTS = {
@@ -96,8 +96,8 @@ WAN_LATENTS = {
     32: TinyLatents(LatentGrid(time=4, space=16, channels=48), "taew2_2"),
 }
 Part = tuple[str, str]  # library and class
-NOTHING: Mapping[str, Part] = {}
-DEFAULTS = DiffusersOptions()
+NO_PARTS: Mapping[str, Part] = {}
+DEFAULT_OPTIONS = DiffusersOptions()
 MAGNITUDES_FOLDER = Path(__file__).with_name("magnitudes")  # MagCache's calibration tables; each file names its source
 BLOCKS_OF_14B = 40  # transformer blocks of Wan 14B, by which it is told from the smaller sizes
 
@@ -109,17 +109,21 @@ class DiffusersFamily(FolderFamily):
     architecture = ARCHITECTURE
 
     options: DiffusersOptions
-    kind: Kind
+    kind: ModelKind
     parts: Mapping[str, Part]
     boundary: float | None = None  # the noise level between two transformers, of which the folder may leave one out
     own_shift: float | None = None  # in the scheduler's config
     blocks: int = 0  # `num_layers` of the first transformer, which tells the sizes of Wan apart
     heads: int = 0  # the max number of ranks that divides `num_attention_heads` of all transformers; 0 if the configs do not say
-    sparse: Sparse | None = None  # the attention of those transformers whose weights have its layers
+    sparse: SparseConfig | None = None  # the attention of those transformers whose weights have its layers
 
     @property
     def float8_fractions(self) -> Mapping[str, float]:
-        wide = [stage for stage, name in POOLS.items() if not self.is_quantized(name) and (self.options.split or name == TRANSFORMER)]
+        wide = [
+            stage
+            for stage, name in STAGE_TRANSFORMERS.items()
+            if not self.is_quantized(name) and (self.options.split or name == TRANSFORMER)
+        ]
         encoder = {} if self.is_quantized("text_encoder") else {"text_encoder": self.kind.in_float8[0]}
         return encoder | dict.fromkeys(wide, self.kind.in_float8[1])
 
@@ -130,17 +134,19 @@ class DiffusersFamily(FolderFamily):
         That is two blocks of a Wan; one of a stage's two transformers, since only one computes at a time; and UMT5's large embeddings.
         """
         fractions = dict(super().offload_fractions)
-        if self.blocks and self.build.has_wan_layers:
-            fractions |= {stage: min(BLOCKS_ON_GPU / self.blocks + AROUND_BLOCKS, fractions[stage]) for stage in POOLS}
+        if self.blocks and self.transformer_layout.has_wan_layers:
+            fractions |= {
+                stage: min(BLOCKS_ON_GPU / self.blocks + OUTSIDE_BLOCKS_FRACTION, fractions[stage]) for stage in STAGE_TRANSFORMERS
+            }
         fractions["denoiser"] /= max(len(self.networks_of("denoiser")), 1)
         if self.parts["text_encoder"][1] == "UMT5EncoderModel":
-            fractions["text_encoder"] = UMT5_EMBEDDINGS
+            fractions["text_encoder"] = UMT5_EMBEDDING_FRACTION
         return fractions
 
     @property
-    def absent_fields(self) -> Mapping[str, str]:
+    def unsupported_fields(self) -> Mapping[str, str]:
         """Return the request fields that this model does not support, each with its error message."""
-        return {name: f"{self.name} {ABSENT[name]}" for name in self._absent()}
+        return {name: f"{self.name} {UNSUPPORTED_FIELDS[name]}" for name in self._absent()}
 
     def _absent(self) -> Iterator[str]:
         kind = self.kind
@@ -151,7 +157,7 @@ class DiffusersFamily(FolderFamily):
             "negative_prompt": kind.guidance != "prompts",
             "guidance_scale": kind.guidance == "none",
             **dict.fromkeys(("flow_shift", "sigmas"), not kind.is_flow),
-            **dict.fromkeys(("guidance_scale_2", "boundary_ratio"), not self.parts.keys() >= NOISES.keys()),
+            **dict.fromkeys(("guidance_scale_2", "boundary_ratio"), not self.parts.keys() >= TRANSFORMER_NOISE.keys()),
         }
         yield from (name for name, is_absent in lacks.items() if is_absent)
 
@@ -170,7 +176,7 @@ class DiffusersFamily(FolderFamily):
 
     @property
     def can_split(self) -> bool:
-        return self.boundary is not None and self.parts.keys() >= NOISES.keys()
+        return self.boundary is not None and self.parts.keys() >= TRANSFORMER_NOISE.keys()
 
     def high_steps(self, schedule: Schedule, *, steps: int) -> int | None:
         if not self.options.split:
@@ -187,8 +193,8 @@ class DiffusersFamily(FolderFamily):
         return self._steps_above_boundary(call.schedule, steps=call.num_inference_steps)
 
     @property
-    def guides_in_rows(self) -> bool:
-        return bool(self.parts) and self.build.guides_in_rows
+    def batches_guidance(self) -> bool:
+        return bool(self.parts) and self.transformer_layout.batches_guidance
 
     def shipped_magnitudes(self, call: Denoise | Sample) -> tuple[Magnitudes, ...]:
         is_vace_2_2 = self.always_encodes and self.has_two_transformers
@@ -201,13 +207,13 @@ class DiffusersFamily(FolderFamily):
         return int((noise_levels(schedule, steps=steps, own_shift=self.own_shift) >= boundary).sum())
 
     @property
-    def build(self) -> Build:
-        return BUILDS[self.parts[self.networks_of("denoiser")[0]][1]]
+    def transformer_layout(self) -> TransformerLayout:
+        return TRANSFORMER_LAYOUTS[self.parts[self.networks_of("denoiser")[0]][1]]
 
     @property
-    def division(self) -> Division:
-        has_only_passes = self.options.parallel == AUTO and not self.build.has_wan_layers
-        return Division(GUIDANCE if has_only_passes else self.options.parallel, self.heads)
+    def parallelism(self) -> ParallelConfig:
+        has_only_passes = self.options.parallel == AUTO and not self.transformer_layout.has_wan_layers
+        return ParallelConfig(GUIDANCE_PARALLEL if has_only_passes else self.options.parallel, self.heads)
 
     @property
     def unshared_error(self) -> str | None:
@@ -216,15 +222,17 @@ class DiffusersFamily(FolderFamily):
         return f"parallel: {self.options.parallel} says what the ranks of a denoiser divide, and none has ranks; leave parallel out"
 
     def sharing_error(self, stage: str) -> str | None:
-        if stage not in POOLS:
+        if stage not in STAGE_TRANSFORMERS:
             return super().sharing_error(stage)
         if self.options.cache:
             return "cache and ranks do not go together; leave out cache or placement_group_bundles"
-        parallel = self.division.parallel
-        if parallel != GUIDANCE and not self.build.has_wan_layers:
+        parallel = self.parallelism.parallel
+        if parallel != GUIDANCE_PARALLEL and not self.transformer_layout.has_wan_layers:
             return f"parallel: {parallel} is for Wan and SkyReels, and {self.name} is {self.kind.title}; leave parallel out"
-        has_passes = self.kind.guidance in ("prompts", "empty") and (self.build.has_rows or not self.build.guides_in_rows)
-        if parallel == GUIDANCE and not has_passes:
+        has_passes = self.kind.guidance in ("prompts", "empty") and (
+            self.transformer_layout.can_batch or not self.transformer_layout.batches_guidance
+        )
+        if parallel == GUIDANCE_PARALLEL and not has_passes:
             return f"ranks can divide neither the tokens nor the guidance of {self.kind.title}; leave placement_group_bundles out"
         return None
 
@@ -237,7 +245,7 @@ class DiffusersFamily(FolderFamily):
         return self.kind.scale == "true_cfg_scale"
 
     @property
-    def tiny_latents(self) -> TinyLatents | None:
+    def tiny_decoder_format(self) -> TinyLatents | None:
         return WAN_LATENTS[self.grid.space] if self.parts.get("vae") == ("diffusers", "AutoencoderKLWan") else None
 
     @property
@@ -282,7 +290,7 @@ class DiffusersFamily(FolderFamily):
 
     def lora_changes(self, name: str, transformer: str) -> bool:
         """Return whether a LoRA is for this transformer."""
-        return self.boundary is None or self.lora(name).noise in ("both", NOISES[transformer])
+        return self.boundary is None or self.lora(name).noise in ("both", TRANSFORMER_NOISE[transformer])
 
     @cached_property
     def fingerprint(self) -> str:
@@ -293,12 +301,12 @@ class DiffusersFamily(FolderFamily):
         return tuple(name for name in self.parts_of(stage) if self.has_weights(name))
 
     def has_weights(self, name: str) -> bool:
-        return config_of(Path(name)).name == WEIGHTED
+        return config_of(Path(name)).name == NETWORK_CONFIG_FILE
 
     def parts_of(self, stage: str) -> tuple[str, ...]:
         """Return the parts that a stage loads, those of its first kind first."""
-        if self.options.split and stage in POOLS:
-            return (POOLS[stage],)
+        if self.options.split and stage in STAGE_TRANSFORMERS:
+            return (STAGE_TRANSFORMERS[stage],)
         return tuple(name for kind in super().networks_of(stage) for name in (*self.parts, *self.components) if name.startswith(kind))
 
     def has_part(self, name: str) -> bool:
@@ -308,7 +316,7 @@ class DiffusersFamily(FolderFamily):
         return self.parts[name]
 
     def extension_of(self, name: str) -> "SparseLayers | None":
-        if self.sparse is None or name not in NOISES:
+        if self.sparse is None or name not in TRANSFORMER_NOISE:
             return None
         from aiprod_components.architectures.diffusers.sparse_layers import SparseLayers
 
@@ -328,7 +336,7 @@ class DiffusersFamily(FolderFamily):
             return shapes_of(self.part(name))
         return None
 
-    def describe(self, name: str, folder: Path | None) -> Description:
+    def describe(self, name: str, folder: Path | None) -> NetworkDescription:
         described = super().describe(name, folder)
         return described._replace(shapes=described.shapes and self._with_added_names(described.shapes))
 
@@ -339,7 +347,7 @@ class DiffusersFamily(FolderFamily):
         """Return the dtype in which a part computes."""
         import torch
 
-        return torch.float32 if name == "vae" and self.kind.wide_vae else self.options.dtype
+        return torch.float32 if name == "vae" and self.kind.has_float32_vae else self.options.dtype
 
 
 def make(name: str, weights: str, options: DiffusersOptions) -> Family:
@@ -367,7 +375,7 @@ def _read_index(folder: Path) -> Config:
     return read_json(folder / INDEX)
 
 
-def _kind_of(index: Config, folder: Path) -> Kind:
+def _kind_of(index: Config, folder: Path) -> ModelKind:
     """Return the row of a folder's model. Raises CheckpointError for one that is not served."""
     if (kind := find_kind(folder, index)) is not None:
         return kind
@@ -401,14 +409,14 @@ def _check_parts(family: DiffusersFamily) -> None:
     folder, errors = family.folder, list[str]()
     if not family.networks_of("denoiser"):
         raise CheckpointError(f"{folder / INDEX} names no transformer", hint=repair_hint(folder / INDEX))
-    if unknown := {family.parts[name][1] for name in NOISES if name in family.parts} - BUILDS.keys():
+    if unknown := {family.parts[name][1] for name in TRANSFORMER_NOISE if name in family.parts} - TRANSFORMER_LAYOUTS.keys():
         raise CheckpointError(f"{folder / INDEX} has a {min(unknown)[:80]} as transformer, which is not served; fetch the official folder")
     for name in family.parts:
         try:
             if not (folder / name).is_dir():
                 raise CheckpointError(f"{folder} has no folder {name}, which {INDEX} names; fetch it as well")
             _refuse_code(config := config_of(folder / name))
-            if config.name == WEIGHTED and not family.is_deferred(name):
+            if config.name == NETWORK_CONFIG_FILE and not family.is_deferred(name):
                 check_weights(folder / name)
         except CheckpointError as error:
             errors.append(error.message)
@@ -430,25 +438,31 @@ def _with_configs(family: DiffusersFamily) -> DiffusersFamily:
     if (scale := configs.get("guider", {}).get("guidance_scale")) is not None:
         family = replace(family, sampling=replace(family.sampling, guidance=Guidance(scale=scale)))
     if (transformer := configs.get(TRANSFORMER, {})).get("use_learned_positional_embeddings"):
-        height, width = (VAE_SPACE * transformer[f"sample_{side}"] for side in ("height", "width"))
+        height, width = (COGVIDEOX_VAE_COMPRESSION * transformer[f"sample_{side}"] for side in ("height", "width"))
         family = replace(family, video=replace(family.video, height=height, width=width), has_one_size=True)
     if transformer.get("patch_size_t") and "sample_width" in transformer:  # CogVideoX 1.5 cuts its positions out of a table of this size
-        family = replace(family, largest_size=(VAE_SPACE * transformer["sample_width"], VAE_SPACE * transformer["sample_height"]))
+        family = replace(
+            family,
+            largest_size=(
+                COGVIDEOX_VAE_COMPRESSION * transformer["sample_width"],
+                COGVIDEOX_VAE_COMPRESSION * transformer["sample_height"],
+            ),
+        )
     if configs.get("scheduler", {}).get("shift_terminal"):  # it stretches the levels between the first and the last
         family = replace(family, limits=replace(family.limits, min_steps=2))
-    heads = [configs[name].get("num_attention_heads") for name in NOISES if name in configs]
+    heads = [configs[name].get("num_attention_heads") for name in TRANSFORMER_NOISE if name in configs]
     family = replace(family, heads=math.gcd(*(each for each in heads if isinstance(each, int))))
     family = replace(family, sparse=_sparse_attention(family, transformer))
     return replace(family, own_shift=configs.get("scheduler", {}).get("flow_shift"), blocks=transformer.get("num_layers", 0))
 
 
-def _sparse_attention(family: DiffusersFamily, transformer: Config) -> Sparse | None:
+def _sparse_attention(family: DiffusersFamily, transformer: Config) -> SparseConfig | None:
     """Return the attention of a family with this transformer's config. Raises ConfigError and CheckpointError."""
     published, chosen = family.kind.sparse, family.options.sparsity
     if published is None:
         if chosen and family.kind.pipeline not in (WAN, WAN_IMAGE):
             raise ConfigError(f"sparsity is for Wans that are trained for it, and {family.name} is {family.kind.title}; leave it out")
-        return Sparse(VSA, chosen) if chosen else None  # nothing in the configs of such a model tells of its gates
+        return SparseConfig(VSA, chosen) if chosen else None  # nothing in the configs of such a model tells of its gates
     if chosen is not None:
         return replace(published, sparsity=chosen)
     if (density := transformer.get("sla_topk")) is None:
@@ -462,7 +476,12 @@ def _sparse_attention(family: DiffusersFamily, transformer: Config) -> Sparse | 
 
 
 def describe_model(
-    name: str, kind: Kind, folder: Path = Path("absent"), *, parts: Mapping[str, Part] = NOTHING, options: DiffusersOptions = DEFAULTS
+    name: str,
+    kind: ModelKind,
+    folder: Path = Path("absent"),
+    *,
+    parts: Mapping[str, Part] = NO_PARTS,
+    options: DiffusersOptions = DEFAULT_OPTIONS,
 ) -> DiffusersFamily:
     """Describe a model of a kind. Without a folder requests can be planned, but not run."""
     call = {**kind.call, **kind.settings}
@@ -497,13 +516,13 @@ def describe_model(
 
 
 def _published_tables(title: str, call: Sample, *, blocks: int) -> tuple[Magnitudes, ...]:
-    """Return MagCache's published tables for a call to a Wan with this `Kind.title` and this number of transformer blocks.
+    """Return MagCache's published tables for a call to a Wan with this `ModelKind.title` and this number of transformer blocks.
 
     For Wan 2.2 A14B text-to-video, the authors' code retains one more pass of the second transformer than their fraction of 0.4,
     so that file says 0.43.
     """
     size = "14b" if blocks >= BLOCKS_OF_14B else "1.3b"
-    is_720p = call.video.height * call.video.width > LARGE
+    is_720p = call.video.height * call.video.width > MAX_480P_PIXELS
     names = {
         "Wan 2.1": f"wan2.1-t2v-{size}",
         "Wan 2.1, from pictures": "wan2.1-i2v-720p" if is_720p else "wan2.1-i2v-480p",

@@ -8,16 +8,16 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Literal
 
-from aiprod_components.architectures.diffusers.sparsity import SLA, VSA, Sparse
+from aiprod_components.architectures.diffusers.sparsity import SLA, VSA, SparseConfig
 from aiprod_components.architectures.hf.folder import Config, config_of, read_json
 from aiprod_components.values import LatentGrid
 
 Values = Mapping[str, Any]
 # How a model does guidance. "prompts": a second pass with the negative prompt. "empty": a second pass with an empty
 # prompt. "embedded": the network takes the guidance scale as an input. "none": no guidance.
-Guiding = Literal["prompts", "empty", "embedded", "none"]
-SET = "set"  # as a value in `Kind.where`, matches anything but null
-LARGE = 640 * 960  # a frame with more pixels than this counts as 720p
+GuidanceMode = Literal["prompts", "empty", "embedded", "none"]
+NOT_NULL = "set"  # as a value in `ModelKind.where`, matches anything but null
+MAX_480P_PIXELS = 640 * 960  # a frame with more pixels than this counts as 720p
 
 
 @dataclass(frozen=True)
@@ -35,7 +35,7 @@ class Pipeline:
 
 
 @dataclass(frozen=True)
-class Kind:
+class ModelKind:
     """One supported model: the facts that neither its configs nor its pipeline's signature state."""
 
     pipeline: Pipeline
@@ -58,29 +58,29 @@ class Kind:
     shifts: tuple[float, float, float] | None = None
     # Config values that distinguish this row from others of its class: keys of model_index.json, or PART.KEY for a part's config.
     where: Values = field(default_factory=dict[str, Any])
-    wide_vae: bool = False  # whether the VAE computes in float32 whatever the precision
+    has_float32_vae: bool = False  # whether the VAE computes in float32 whatever the precision
     image_pipeline: Pipeline | None = None  # the image-to-video pipeline; the folder's own class if the model needs an image
     takes: tuple[str, ...] = ()  # which of `RARE_FIELDS` it accepts
     needs: tuple[str, ...] = ()  # request fields that it requires
     class_name: str | None = None  # in model_index.json, where that is not the pipeline's
     text: Pipeline | None = None  # encodes prompts, where the folder's own class needs an image or more packages for it
-    guidance: Guiding = "prompts"
+    guidance: GuidanceMode = "prompts"
     scale: str = "guidance_scale"  # the argument for the scale of guidance
     unguided: float = 1.0  # the value of that argument which turns guidance off
     tokenizer: str = "tokenizer"  # the part that reads the longest prompts
     is_flow: bool = True  # whether its noise levels fall from 1 to 0, as in flow matching
     latents: str = "b c t h w"  # the order of dimensions in the denoising loop, where latents are neither images nor tokens
-    sparse: Sparse | None = None  # the attention that it is published with; a config's `sla_topk` replaces the sparsity
+    sparse: SparseConfig | None = None  # the attention that it is published with; a config's `sla_topk` replaces the sparsity
 
     def fits(self, folder: Path, index: Config) -> bool:
         """Return whether this row describes a folder with this model_index.json."""
         found = ((_value_in(folder, index, key), value) for key, value in self.where.items())
         is_own = index.get("_class_name") == (self.class_name or self.pipeline.name)
-        return is_own and all(held is not None if value == SET else held == value for held, value in found)
+        return is_own and all(held is not None if value == NOT_NULL else held == value for held, value in found)
 
     def shift_at(self, pixels: float, *, own: float | None) -> float | None:
         """Return the published shift for frames of this size, or None where the folder's `own` counts."""
-        return self.shifts[pixels > LARGE] if self.shifts is not None and own == self.shifts[2] else None
+        return self.shifts[pixels > MAX_480P_PIXELS] if self.shifts is not None and own == self.shifts[2] else None
 
     @property
     def call(self) -> Values:
@@ -133,7 +133,7 @@ APACHE = "Apache-2.0"
 TENCENT = "Tencent Hunyuan Community License, which excludes the EU, the United Kingdom and South Korea"
 SKYWORK, COGVIDEOX_LICENCE = "Skywork Community License", "CogVideoX License; CogVideoX-2b: Apache-2.0"
 
-WAN_21 = Kind(
+WAN_21 = ModelKind(
     WAN,
     "Wan 2.1",
     APACHE,
@@ -146,7 +146,7 @@ WAN_21 = Kind(
     settings={"negative_prompt": WAN_NEGATIVE},
     shifts=(3.0, 5.0, 3.0),
     takes=WAN_FIELDS,
-    wide_vae=True,
+    has_float32_vae=True,
 )
 WAN_5B = replace(
     WAN_21,
@@ -167,7 +167,7 @@ FAST_WAN: Values = {
     "source": "fastvideo/configs/pipelines/wan.py of hao-ai-lab/FastVideo",
     "settings": {"num_inference_steps": 3, "guidance_scale": 1.0, "sampler": "lcm", "sigmas": (1.0, 0.757, 0.522, 0.0)},
 }
-FAST_WAN_21 = replace(WAN_21, title="FastWan 2.1", shifts=(8.0, 8.0, 3.0), sparse=Sparse(VSA, 0.8), **FAST_WAN)
+FAST_WAN_21 = replace(WAN_21, title="FastWan 2.1", shifts=(8.0, 8.0, 3.0), sparse=SparseConfig(VSA, 0.8), **FAST_WAN)
 # Distilled with rCM, and laid out as SGLang serves it. The levels are tan / (1 + tan) of the authors' angles 1.5, 1.4 and 1.
 # The first level's tan is their `sigma_max`: 80, and 200 for Wan 2.2.
 TURBO_STEPS: Values = {"num_inference_steps": 4, "guidance_scale": 1.0, "sampler": "lcm"}
@@ -175,19 +175,19 @@ TURBO_LEVELS = (0.93378, 0.8529, 0.60898, 0.0)
 TURBO_WAN: Values = {
     "source": "turbodiffusion/inference of thu-ml/TurboDiffusion",
     "shifts": (8.0, 8.0, 3.0),
-    "where": {"transformer.sla_topk": SET},
-    "sparse": Sparse(SLA, 0.9),
+    "where": {"transformer.sla_topk": NOT_NULL},
+    "sparse": SparseConfig(SLA, 0.9),
 }
 STILL_2: Values = {
     "grid": LatentGrid(time=1, space=16, channels=128),
     "max_pixels": 2 * TWO_MEGAPIXELS,
     "defaults": {"height": 1024, "width": 1024},
 }
-KLEIN_BASE = Kind(
+KLEIN_BASE = ModelKind(
     KLEIN, "FLUX.2 klein base", "4B: Apache-2.0; 9B: FLUX Non-Commercial License", in_float8=(0.55, 0.5), guidance="empty", **STILL_2
 )
 
-FROM_TEXT: tuple[Kind, ...] = (
+FROM_TEXT: tuple[ModelKind, ...] = (
     WAN_5B,
     replace(
         WAN_21,
@@ -196,12 +196,12 @@ FROM_TEXT: tuple[Kind, ...] = (
         defaults={"num_inference_steps": 40, "guidance_scale": 4.0},
         settings={**WAN_21.settings, "guidance_scale_2": 3.0},
         shifts=(12.0, 12.0, 3.0),
-        where={"boundary_ratio": SET},
+        where={"boundary_ratio": NOT_NULL},
     ),
     WAN_21,
     replace(WAN_5B, title="FastWan 2.2 5B", **FAST_WAN),
     replace(FAST_WAN_21, title="TurboWan 2.1", settings={**TURBO_STEPS, "sigmas": (0.98765, *TURBO_LEVELS)}, **TURBO_WAN),
-    replace(FAST_WAN_21, sparse=Sparse(VSA, 0.9), where={"transformer.num_layers": 40}),  # 14B
+    replace(FAST_WAN_21, sparse=SparseConfig(VSA, 0.9), where={"transformer.num_layers": 40}),  # 14B
     FAST_WAN_21,
     replace(
         WAN_21,
@@ -212,7 +212,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         takes=RARE_FIELDS,
         text=WAN,
     ),
-    Kind(FLUX_2, "FLUX.2 dev", "FLUX Non-Commercial License", in_float8=(0.53, 0.5), guidance="embedded", **STILL_2),
+    ModelKind(FLUX_2, "FLUX.2 dev", "FLUX Non-Commercial License", in_float8=(0.53, 0.5), guidance="embedded", **STILL_2),
     replace(
         KLEIN_BASE,
         title="FLUX.2 klein",
@@ -222,7 +222,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         guidance="none",
     ),
     KLEIN_BASE,
-    Kind(
+    ModelKind(
         HUNYUAN,
         "HunyuanVideo 1.5, 480p",
         TENCENT,
@@ -234,7 +234,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         defaults={"height": 480, "width": 848, "max_sequence_length": 1000},
         where={"transformer.target_size": 640},
     ),
-    Kind(
+    ModelKind(
         HUNYUAN,
         "HunyuanVideo 1.5, 720p",
         TENCENT,
@@ -245,7 +245,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         max_frames=121,
         defaults={"height": 720, "width": 1280, "max_sequence_length": 1000},
     ),
-    Kind(
+    ModelKind(
         Pipeline("QwenImagePipeline", "QwenImageLoraLoaderMixin", _call(50, true_cfg_scale=4.0)),
         "Qwen-Image",
         APACHE,
@@ -255,7 +255,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         defaults={"height": 1328, "width": 1328},
         scale="true_cfg_scale",
     ),
-    Kind(
+    ModelKind(
         ZIMAGE,
         "Z-Image Turbo",
         APACHE,
@@ -267,7 +267,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         where={"scheduler.shift": 3.0},
         unguided=0.0,
     ),
-    Kind(
+    ModelKind(
         ZIMAGE,
         "Z-Image",
         APACHE,
@@ -277,7 +277,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         defaults={"height": 1024, "width": 1024},
         unguided=0.0,
     ),
-    Kind(
+    ModelKind(
         FLUX,
         "FLUX.1 schnell",
         APACHE,
@@ -290,7 +290,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         tokenizer="tokenizer_2",
         guidance="none",
     ),
-    Kind(
+    ModelKind(
         FLUX,
         "FLUX.1 dev",
         "FLUX.1 [dev] Non-Commercial License",
@@ -301,7 +301,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         tokenizer="tokenizer_2",
         guidance="embedded",
     ),
-    Kind(
+    ModelKind(
         LTX,
         "LTX-Video 0.9",
         "LTX-Video Open Weights License",
@@ -315,7 +315,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         settings={"negative_prompt": LTX_NEGATIVE},
         image_pipeline=replace(LTX, name="LTXImageToVideoPipeline"),
     ),
-    Kind(
+    ModelKind(
         SKYREELS,
         "SkyReels V2",
         SKYWORK,
@@ -326,10 +326,10 @@ FROM_TEXT: tuple[Kind, ...] = (
         source=EXAMPLE,
         shifts=(8.0, 8.0, 1.0),
         takes=WAN_FIELDS,
-        wide_vae=True,
+        has_float32_vae=True,
         text=WAN,
     ),
-    Kind(
+    ModelKind(
         COGVIDEOX,
         "CogVideoX 1.5",
         COGVIDEOX_LICENCE,
@@ -343,7 +343,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         is_flow=False,
         latents="b t c h w",
     ),
-    Kind(
+    ModelKind(
         COGVIDEOX,
         "CogVideoX",
         COGVIDEOX_LICENCE,
@@ -356,7 +356,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         is_flow=False,
         latents="b t c h w",
     ),
-    Kind(
+    ModelKind(
         Pipeline("MochiPipeline", "Mochi1LoraLoaderMixin", _call(64, tokens=256, guidance_scale=4.5)),
         "Mochi 1",
         APACHE,
@@ -369,7 +369,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         defaults={"height": 480, "width": 848, "num_frames": 85},
     ),
     # Others of the family have sparse attention, which needs a compiled transformer.
-    Kind(
+    ModelKind(
         KANDINSKY,
         "Kandinsky 5 Lite",
         "MIT",
@@ -385,7 +385,7 @@ FROM_TEXT: tuple[Kind, ...] = (
 )
 
 
-def _from_images(title: str, pipeline: Pipeline, **other: Any) -> Kind:
+def _from_images(title: str, pipeline: Pipeline, **other: Any) -> ModelKind:
     """Return the row of a model that is also published for image-to-video alone, with the fields that differ."""
     kind = next(kind for kind in FROM_TEXT if kind.title == title)
     own: Values = {"pipeline": pipeline, "title": f"{title}, from pictures", "image_pipeline": pipeline, "needs": ("image",)}
@@ -418,7 +418,7 @@ KINDS = (
         source="generate.py of Wan-Video/Wan2.1",
         defaults={"height": 720, "width": 1280},
         shifts=(16.0, 16.0, 3.0),
-        where={"transformer.pos_embed_seq_len": SET},
+        where={"transformer.pos_embed_seq_len": NOT_NULL},
         needs=("image", "last_frame"),
         min_frames=5,
     ),
@@ -438,7 +438,7 @@ KINDS = (
 )
 
 
-def find_kind(folder: Path, index: Config) -> Kind | None:
+def find_kind(folder: Path, index: Config) -> ModelKind | None:
     """Return the row that describes a folder with this model_index.json (None: it is not served)."""
     return next((kind for kind in KINDS if kind.fits(folder, index)), None)
 

@@ -30,8 +30,8 @@ from aiprod_components.stages.block_cache import BlockResiduals
 Predict = Callable[[list[PassRequest]], list[Predicted]]  # computes forward passes of the transformers
 PassKey = tuple[str, int]  # identifies a forward pass: its transformer's name, and its number within the step
 Arguments = tuple[tuple[Any, ...], dict[str, Any]]
-KINDS: tuple[Pass, ...] = ("conditional", "unconditional")  # the guidance passes of a step, by number
-PROMPT = "encoder_hidden_states"  # the argument in which Wan's transformers get the prompt
+GUIDANCE_PASSES: tuple[Pass, ...] = ("conditional", "unconditional")  # the guidance passes of a step, by number
+PROMPT_ARGUMENT = "encoder_hidden_states"  # the argument in which Wan's transformers get the prompt
 
 
 @dataclass(frozen=True)
@@ -46,7 +46,7 @@ class LoopState:
       and the generator's state after drawing it.
     - `prepared`: the initial noise from the pipeline's `prepare_latents`, and the generator's state after that call.
       Later steps reuse both instead of drawing the noise again.
-    - `heading`: the clean latents that the last step predicted, for previews and drafts.
+    - `predicted_clean`: the clean latents that the last step predicted, for previews and drafts.
     - `cached`: results of the last step's passes, for the block cache or for passes that the next step skips.
     - `asked`: the transformer's arguments for each cached pass, from which its result can be recomputed.
     - `guidance`: how each step is guided, if the request guides only some steps.
@@ -60,7 +60,7 @@ class LoopState:
     result: Any = None
     drawn: tuple[Tensor, Tensor] | None = None
     prepared: tuple[Any, Tensor] | None = None
-    heading: Tensor | None = None
+    predicted_clean: Tensor | None = None
     cached: Mapping[PassKey, BlockResiduals] = field(default_factory=dict[PassKey, BlockResiduals])
     asked: Mapping[PassKey, Arguments] = field(default_factory=dict[PassKey, Arguments])
     guidance: tuple[StepGuidance, ...] = ()
@@ -80,14 +80,14 @@ class LoopState:
     @property
     def remembered(self) -> Mapping[Pass, Tensor]:
         """What the blocks have added to the video's tokens in the passes that are remembered for skipping."""
-        return {KINDS[number]: each.added[0] for (_, number), each in self.cached.items()}
+        return {GUIDANCE_PASSES[number]: each.added[0] for (_, number), each in self.cached.items()}
 
     def ask(self, pass_key: PassKey, arguments: Arguments) -> PassRequest:
         """Return a pass of the next step. One that should be skipped is computed if nothing is remembered for it."""
         asked = PassRequest(*pass_key, *arguments, self.call.loras, self.cached.get(pass_key))
         if (skips := self.call.schedule.skips) is None:
             return asked
-        kind = KINDS[asked.number]
+        kind = GUIDANCE_PASSES[asked.number]
         return replace(asked, computed=asked.computed if skips.has(self.taken, kind) else None, remembers=skips.remembers(self.taken, kind))
 
     def guidance_at(self, step: int) -> StepGuidance:
@@ -117,7 +117,7 @@ def passes_of(pipelines: PartialPipeline, state: LoopState) -> list[PassRequest]
 def skip_to_end(pipelines: PartialPipeline, state: LoopState) -> LoopState:
     """Return the state as if the last step of all had arrived where this one is heading. Computes no pass."""
     assert state.carried is not None, "only a step tells where the latents head"
-    carried = {**state.carried, "stepped": (state.heading, *state.carried["stepped"][1:])}
+    carried = {**state.carried, "stepped": (state.predicted_clean, *state.carried["stepped"][1:])}
     ended = replace(state, taken=state.end if state.call.high_steps is None else state.call.num_inference_steps, carried=carried)
     return _run(pipelines, _Step(ended, lambda asked: [Predicted(carried["prediction"])] * len(asked)))
 
@@ -200,7 +200,7 @@ class _Step:
         if pass_key not in self._predicted:
             passes = {pass_key: (args, kwargs)}
             if (negative := self._negative()) is not None:
-                passes[transformer, 1] = args, kwargs | {PROMPT: negative.to(kwargs[PROMPT].dtype)}
+                passes[transformer, 1] = args, kwargs | {PROMPT_ARGUMENT: negative.to(kwargs[PROMPT_ARGUMENT].dtype)}
             self._compute(passes)
         return self._predicted[pass_key].sample
 
@@ -259,7 +259,7 @@ class _Step:
             taken=taken,
             end=steps if state.call.high_steps is None else state.end,
             carried=carried,
-            heading=_heading(scheduler, signature(step).bind(*args, **kwargs).arguments, stepped, step=state.taken),
+            predicted_clean=_predict_clean(scheduler, signature(step).bind(*args, **kwargs).arguments, stepped, step=state.taken),
             cached={pass_key: each.computed for pass_key, each in self._predicted.items() if each.computed is not None},
             asked=self._asked,
         )
@@ -273,7 +273,7 @@ def _at_first_level(prepared: Any, call: Sample) -> Any:
     return level * prepared if isinstance(prepared, Tensor) else (level * prepared[0], *prepared[1:])
 
 
-def _heading(scheduler: Any, given: Mapping[str, Any], stepped: Sequence[Tensor], *, step: int) -> Tensor:
+def _predict_clean(scheduler: Any, given: Mapping[str, Any], stepped: Sequence[Tensor], *, step: int) -> Tensor:
     """Return the clean latents that a step predicted. CogVideoX's schedulers return them; with all others the network gives a velocity."""
     if len(stepped) > 1 or not hasattr(scheduler, "sigmas"):
         return stepped[-1]

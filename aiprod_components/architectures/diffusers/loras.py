@@ -17,7 +17,7 @@ from aiprod_components.lora.layers import LayerNames, Shapes, rename
 WAN_LOADERS = ("WanLoraLoaderMixin", "SkyReelsV2LoraLoaderMixin")
 # Matches the layers that only some versions of Wan have. They are optional in a LoRA, because people use the LoRAs of
 # one version with another.
-OF_SOME_WANS = re.compile(r"[kv]_img|img_emb|add_[kv]_proj|norm_added|image_embedder|vace|patch_embedding|gate_compress|proj_l$")
+OPTIONAL_WAN_LAYERS = re.compile(r"[kv]_img|img_emb|add_[kv]_proj|norm_added|image_embedder|vace|patch_embedding|gate_compress|proj_l$")
 # Regex replacements, applied in order, that turn a layer's name in diffusers into its original Wan name.
 WAN_NAMES = {
     r"^condition_embedder\.(time|text)_embedder\.linear_1": r"\1_embedding.0",
@@ -87,7 +87,7 @@ class LoraReader(LibraryLoraReader):
     def _names(self) -> LayerNames:
         if self.loader in WAN_LOADERS:
             aliases = {wan_name(name): name for name in self.known} | VSA.aliases(self.known) | SLA.aliases(self.known)
-            return LayerNames(self.known, aliases, optional=OF_SOME_WANS)
+            return LayerNames(self.known, aliases, optional=OPTIONAL_WAN_LAYERS)
         of_z_image = {name.replace("attention.to_out.0", "attention.out"): name for name in self.known}
         return LayerNames(self.known, of_z_image | {own: own for own in self.original.layers(self.known)})
 

@@ -11,7 +11,7 @@ import torch
 import torch.distributed as dist
 from torch import Tensor
 
-from aiprod_components.architectures.diffusers.builds import ROWS
+from aiprod_components.architectures.diffusers.builds import BATCHED_ARGUMENTS
 from aiprod_components.architectures.diffusers.cache import route_blocks, running_blocks
 from aiprod_components.architectures.diffusers.family import DiffusersFamily
 from aiprod_components.architectures.diffusers.parts import load_part
@@ -23,7 +23,7 @@ from aiprod_components.architectures.hf.prepare import prepare_transformer
 from aiprod_components.architectures.hf.token_shards import Shards, check_heads
 from aiprod_components.calls import LoraUse
 from aiprod_components.errors import ConfigError
-from aiprod_components.families.division import BOTH, GUIDANCE
+from aiprod_components.families.division import BOTH_PARALLEL, GUIDANCE_PARALLEL
 from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.kernels.fused import plain_forms
 from aiprod_components.lora.fuser import LoraFuser
@@ -54,7 +54,7 @@ class PassRequest:
     @property
     def rows(self) -> dict[str, Tensor]:
         """The keyword arguments that have a batch dimension."""
-        return {name: value for name in ROWS if (value := self.kwargs.get(name)) is not None}
+        return {name: value for name in BATCHED_ARGUMENTS if (value := self.kwargs.get(name)) is not None}
 
     def with_rows(self, rows: Mapping[str, Tensor]) -> "PassRequest":
         return replace(self, kwargs={**self.kwargs, **rows})
@@ -73,16 +73,18 @@ class Transformers:
     def __init__(self, family: DiffusersFamily, stage: str, device: torch.device) -> None:
         self._family, options = family, family.options
         self._shards: dict[str, Shards] = {}  # for each transformer with sequence parallelism, how its tokens are sharded
-        self._is_fused = family.build.has_wan_layers and not options.reference
+        self._is_fused = family.transformer_layout.has_wan_layers and not options.reference
         self.modules: dict[str, Any] = {}
         self._loras: dict[str, StageLoras] = {}
         for name in family.networks_of(stage):
             fuser = load_once(StageNetwork(family, stage, name), partial(self._load, name, device), device=device)
             self.modules[name] = fuser.model
             self._loras[name] = StageLoras(family, fuser)
-        self.division = family.division  # how ranks divide the work: by tokens, by guidance passes, or both
-        if family.build.has_wan_layers:  # a config may leave the heads to the class
-            self.division = replace(self.division, heads=math.gcd(*(each.config.num_attention_heads for each in self.modules.values())))
+        self.parallelism = family.parallelism  # how ranks divide the work: by tokens, by guidance passes, or both
+        if family.transformer_layout.has_wan_layers:  # a config may leave the heads to the class
+            self.parallelism = replace(
+                self.parallelism, heads=math.gcd(*(each.config.num_attention_heads for each in self.modules.values()))
+            )
 
     def _load(self, name: str, device: torch.device) -> LoraFuser:
         options = self._family.options
@@ -94,31 +96,33 @@ class Transformers:
             if not (options.compile or options.cuda_graphs):  # a prompt of another length would be compiled or captured anew
                 project_padding_once(transformer)
         fuser = make_fuser(prepare_transformer(transformer, options, device=device), self._family, device=device)
-        route_blocks(transformer, self._family.build)
+        route_blocks(transformer, self._family.transformer_layout)
         return fuser
 
     def share(self, group: dist.ProcessGroup) -> None:
         """Compute only this rank's shard from now on. Raises ConfigError if the work cannot be divided among this many ranks."""
-        family, division, count = self._family, self.division, group.size()
-        if division.parallel == GUIDANCE:
-            if not division.takes(count):
+        family, parallelism, count = self._family, self.parallelism, group.size()
+        if parallelism.parallel == GUIDANCE_PARALLEL:
+            if not parallelism.allows_ranks(count):
                 raise ConfigError(f"ranks of {family.name} divide the two passes of guidance, and there are {count}; take 2")
             return
-        if division.parallel == BOTH and count % 2:
+        if parallelism.parallel == BOTH_PARALLEL and count % 2:
             raise ConfigError(f"parallel: both gives each pass of guidance half of the ranks, and there are {count}; take an even number")
-        check_heads(division.heads, ranks=division.ranks_of_pair(count))
+        check_heads(parallelism.heads, ranks=parallelism.ranks_per_guided_pass(count))
         self._shards = {name: shard_tokens(module, group) for name, module in self.modules.items()}
 
     def predict(self, passes: Sequence[PassRequest]) -> list[Predicted]:
         """Compute the passes of one step of requests that skip alike. Where the model can, the same pass of all is one batch."""
         batches: dict[Hashable, list[int]] = {}
-        joins = self._family.build.has_rows and not self._family.options.cache  # else requests would decide together what to skip
+        joins = (
+            self._family.transformer_layout.can_batch and not self._family.options.cache
+        )  # else requests would decide together what to skip
         for index, request in enumerate(passes):
             batches.setdefault((request.transformer, request.number) if joins else index, []).append(index)
         joined = [_join([passes[index] for index in indices]) for indices in batches.values()]
         subgroup = computing_subgroup()
         with plain_forms(self._family.options.reference):
-            if subgroup is not None and self.division.divides_passes(subgroup.group.size()):
+            if subgroup is not None and self.parallelism.divides_passes(subgroup.group.size()):
                 made = self._compute_in_halves(joined, subgroup.group)
             else:
                 made = self._compute_sequentially(joined)
@@ -150,12 +154,14 @@ class Transformers:
             return _exchange(run_on_half_of_ranks(partial(self._compute, own)), group)
 
         if all(request.computed is None for request in passes):  # a skipped pass leaves nothing to divide
-            if self._family.build.guides_in_rows and all(len(request.kwargs["hidden_states"]) % 2 == 0 for request in passes):
+            if self._family.transformer_layout.batches_guidance and all(
+                len(request.kwargs["hidden_states"]) % 2 == 0 for request in passes
+            ):
                 halves = [request.with_rows({name: rows.chunk(2)[half] for name, rows in request.rows.items()}) for request in passes]
                 return [_as_rows(*compute(own)) for own in halves]
             if len(passes) == 2 and passes[0].number != passes[1].number:
                 return list(compute(replace(passes[half], remembers=any(request.remembers for request in passes))))
-        if self.division.can_split_tokens(group.size()):
+        if self.parallelism.can_split_tokens(group.size()):
             return self._compute_sequentially(passes)
         return run_on_half_of_ranks(lambda: list(map(self._compute, passes)))
 
@@ -166,7 +172,7 @@ class Transformers:
         loras.load(uses)
         shards = self._shards.get(request.transformer)
         runner = BlockRunner([request.computed], threshold=family.options.cache, remembers=request.remembers, shares=shards)
-        with loras.beside([uses]), running_blocks(runner, module, family.build):
+        with loras.beside([uses]), running_blocks(runner, module, family.transformer_layout):
             sample = module(*request.args, **request.kwargs, return_dict=True).sample
         return Predicted(sample, None if runner.is_skipped else runner.computed[0])
 

@@ -7,30 +7,35 @@ from pydantic import Field
 
 from aiprod_components.architectures.hf.options import ComputeOptions
 from aiprod_components.errors import ConfigError
-from aiprod_components.families.division import BOTH, GUIDANCE, SEQUENCE
-from aiprod_components.families.options import AUTO, Saving
+from aiprod_components.families.division import BOTH_PARALLEL, GUIDANCE_PARALLEL, SEQUENCE_PARALLEL
+from aiprod_components.families.options import AUTO, MemorySaving
 
 # The descriptions of the options below in the config reference.
-PARALLEL = "What the ranks of a denoiser divide: sequence (the tokens), guidance (its two passes), both, or auto: the first that works."
-SPLIT = "Serve the low-noise transformer of Wan 2.2 as the stage denoiser_2, so that each pool holds half of the weights."
-SPARSITY = "For a Wan that is trained for sparse attention: the share of keys that it skips, instead of the published one. 0 is dense."
+PARALLEL_HELP = (
+    "What the ranks of a denoiser divide: sequence (the tokens), guidance (its two passes), both, or auto: the first that works."
+)
+SPLIT_HELP = "Serve the low-noise transformer of Wan 2.2 as the stage denoiser_2, so that each pool holds half of the weights."
+SPARSITY_HELP = "For a Wan that is trained for sparse attention: the share of keys that it skips, instead of the published one. 0 is dense."
 
 
 @dataclass(frozen=True)
 class DiffusersOptions(ComputeOptions):
     """The options of a diffusers model, in addition to those of `ComputeOptions`."""
 
-    choices: ClassVar[dict[str, tuple[str, ...]]] = {**ComputeOptions.choices, "parallel": (AUTO, SEQUENCE, GUIDANCE, BOTH)}
+    choices: ClassVar[dict[str, tuple[str, ...]]] = {
+        **ComputeOptions.choices,
+        "parallel": (AUTO, SEQUENCE_PARALLEL, GUIDANCE_PARALLEL, BOTH_PARALLEL),
+    }
 
-    parallel: Annotated[str, Field(description=PARALLEL)] = AUTO
-    split: Annotated[bool, Field(description=SPLIT)] = False
-    sparsity: Annotated[float | None, Field(description=SPARSITY)] = field(default=None, kw_only=True)
+    parallel: Annotated[str, Field(description=PARALLEL_HELP)] = AUTO
+    split: Annotated[bool, Field(description=SPLIT_HELP)] = False
+    sparsity: Annotated[float | None, Field(description=SPARSITY_HELP)] = field(default=None, kw_only=True)
 
     def __post_init__(self) -> None:
         super().__post_init__()
         if self.sparsity is not None and not 0 <= self.sparsity < 1:
             raise ConfigError(f"sparsity {self.sparsity!r} is no share of keys to skip; take one from 0 to below 1, such as 0.85")
 
-    def savings(self) -> list[Saving]:
+    def savings(self) -> list[MemorySaving]:
         """Return the changes of options that would save GPU memory. `tiling` helps only the decoder: these encoders do not tile."""
         return [replace(each, stages=("vae_decoder",)) if each.option == "tiling" else each for each in super().savings()]

@@ -20,7 +20,7 @@ from aiprod_components.errors import CheckpointError
 from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.stages.shared_networks import load_once
 
-NARROWED = ("transformer", "text_encoder")  # name prefixes of the parts that FP8 quantization applies to
+QUANTIZED_PARTS = ("transformer", "text_encoder")  # name prefixes of the parts that FP8 quantization applies to
 
 
 def load_parts(
@@ -53,7 +53,7 @@ def load_part(family: DiffusersFamily, name: str) -> Any:
     kind = _class_of(family, name)
     if not family.has_weights(name):
         return kind.from_pretrained(path, local_files_only=True)
-    return family.load(name, conversion=Conversion(family.options.precision) if name.startswith(NARROWED) else None)
+    return family.load(name, conversion=Conversion(family.options.precision) if name.startswith(QUANTIZED_PARTS) else None)
 
 
 def _outline(family: DiffusersFamily, name: str, device: torch.device) -> Any:

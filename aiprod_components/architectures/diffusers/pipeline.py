@@ -20,7 +20,7 @@ import torch
 from PIL import Image
 from torch import Tensor
 
-from aiprod_components.architectures.diffusers.family import NOISES, DiffusersFamily
+from aiprod_components.architectures.diffusers.family import TRANSFORMER_NOISE, DiffusersFamily
 from aiprod_components.architectures.diffusers.schedule import make_scheduler
 from aiprod_components.architectures.hf.folder import read_json
 from aiprod_components.architectures.hf.hub_folder import INDEX
@@ -30,11 +30,11 @@ from aiprod_components.tensors import TensorTree
 from aiprod_components.values import VideoShape
 
 Arguments = Mapping[str, Any]  # keyword arguments of a pipeline call
-UNGUIDED, GUIDED = 1.0, 2.0  # guidance scales that tell a pipeline whether to encode a negative prompt
+UNGUIDED_SCALE, GUIDED_SCALE = 1.0, 2.0  # guidance scales that tell a pipeline whether to encode a negative prompt
 VACE_METHODS = ("prepare_video_latents", "prepare_masks")  # where Wan VACE encodes its control video and masks
-OWN = Schedule()  # no overrides: the model's own schedule
+MODEL_SCHEDULE = Schedule()  # no overrides: the model's own schedule
 # A `boundary_ratio` above every noise level, with which a model of two transformers uses only the second.
-NEVER = 1.001
+SECOND_ONLY_BOUNDARY = 1.001
 
 
 class StopPipeline(BaseException):
@@ -67,7 +67,7 @@ class PartialPipeline:
     @property
     def is_wan(self) -> bool:
         """Whether the pipeline has Wan's denoising loop, which SkyReels uses too."""
-        return self._family.build.has_wan_layers
+        return self._family.transformer_layout.has_wan_layers
 
     @property
     def pairs_passes(self) -> bool:
@@ -77,7 +77,7 @@ class PartialPipeline:
     def encode_prompt(self, prompt: str, *, negative_prompt: str | None) -> list[Any]:
         """Return all that the pipeline's `encode_prompt` returns, in the order of its calls: some pipelines call it twice."""
         kind, made = self._family.kind, list[Any]()
-        scale = UNGUIDED if negative_prompt is None else GUIDED
+        scale = UNGUIDED_SCALE if negative_prompt is None else GUIDED_SCALE
         pipeline = self._make((kind.text or kind.pipeline).name, scale=scale)
         _record(pipeline, "encode_prompt", made)
         take_over(pipeline.scheduler, "set_timesteps", stop)
@@ -92,7 +92,7 @@ class PartialPipeline:
         `processed` has the results of methods of its video processor, which then do not run.
         """
         assert self._family.kind.image_pipeline is not None, "requests with a picture are refused"
-        pipeline, made = self._make(self._family.kind.image_pipeline.name, scale=UNGUIDED), EncodedImage({}, [])
+        pipeline, made = self._make(self._family.kind.image_pipeline.name, scale=UNGUIDED_SCALE), EncodedImage({}, [])
         _play(pipeline, "encode_prompt", prompt)
         for method, results in processed.items():
             _play(pipeline.video_processor, method, results)
@@ -113,14 +113,14 @@ class PartialPipeline:
         if not self._family.always_encodes:
             pipeline.vae.encode = record
         pipeline.progress_bar = stop
-        run(pipeline, self._arguments(video, scale=UNGUIDED, **given))
+        run(pipeline, self._arguments(video, scale=UNGUIDED_SCALE, **given))
         return made
 
     def sampler(self, call: Sample, *, generator: torch.Generator, stand_in: Callable[[str, Any], Any]) -> tuple[Any, Arguments]:
         """Return the pipeline that samples a call, and its arguments. It calls what `stand_in` makes of each transformer and its name."""
         kind, first_frame = self._family.kind, cast(TensorTree | None, call.first_frame)
         name = (kind.pipeline if first_frame is None or kind.image_pipeline is None else kind.image_pipeline).name
-        transformers = {each: stand_in(each, self._parts[each]) for each in NOISES if each in self._parts}
+        transformers = {each: stand_in(each, self._parts[each]) for each in TRANSFORMER_NOISE if each in self._parts}
         pipeline = self._make(name, scale=call.guidance_scale, schedule=call.schedule, steps=call.num_inference_steps, **transformers)
         _play(pipeline, "encode_prompt", cast(TensorTree, call.prompt_embeds).open(self._device))
         if first_frame is not None:
@@ -159,20 +159,20 @@ class PartialPipeline:
         scheduler.set_timesteps(call.num_inference_steps)
         return scheduler
 
-    def _make(self, name: str, *, scale: float, schedule: Schedule = OWN, steps: int = 1, **own: Any) -> Any:
+    def _make(self, name: str, *, scale: float, schedule: Schedule = MODEL_SCHEDULE, steps: int = 1, **own: Any) -> Any:
         """Make a pipeline of this class for one call, because it keeps the call's state in itself and in its scheduler."""
         plain: Any = getattr(import_module("diffusers"), name)
         takes = [each for each in signature(plain.__init__).parameters if each != "self"]
         own |= {"scheduler": make_scheduler(self._parts["scheduler"], schedule, steps=steps), "vae": copy.copy(self._parts["vae"])}
         if schedule.boundary_ratio is not None or "transformer" not in self._parts:
-            own["boundary_ratio"] = schedule.boundary_ratio if "transformer" in self._parts else NEVER
+            own["boundary_ratio"] = schedule.boundary_ratio if "transformer" in self._parts else SECOND_ONLY_BOUNDARY
         if "guider" in self._parts:
             own["guider"] = self._parts["guider"].new(guidance_scale=scale)
         given = {**self._settings, **self._parts, **own}
         # Outlines and offloaded networks would name another device.
         members = {"_execution_device": property(lambda _: self._device)}
         if (second := schedule.guidance_scale_2) is not None:  # diffusers would decide for both transformers by the first one's scale
-            members["do_classifier_free_guidance"] = property(lambda each: (second if _is_second(each) else scale) > UNGUIDED)
+            members["do_classifier_free_guidance"] = property(lambda each: (second if _is_second(each) else scale) > UNGUIDED_SCALE)
         here = type(name, (plain,), members)
         pipeline = here(**{each: given.get(each) for each in takes})
         pipeline.set_progress_bar_config(disable=True)
@@ -183,7 +183,7 @@ class PartialPipeline:
         kind = self._family.kind
         # FLUX.2 would take an image as a reference.
         placeholders = {"prompt": "-", "image": kind.image_pipeline and Image.new("RGB", (video.width, video.height))}
-        return placeholders | {**kind.defaults} | asdict(video) | {kind.scale: scale - (UNGUIDED - kind.unguided)} | more
+        return placeholders | {**kind.defaults} | asdict(video) | {kind.scale: scale - (UNGUIDED_SCALE - kind.unguided)} | more
 
 
 def _is_second(pipeline: Any) -> bool:

@@ -12,13 +12,13 @@ import torch
 from jaxtyping import Float, Int
 from torch import Tensor, nn
 
-from aiprod_components.architectures.diffusers.sparsity import SLA, VSA, Sparse
+from aiprod_components.architectures.diffusers.sparsity import SLA, VSA, SparseConfig
 from aiprod_components.architectures.diffusers.wan_blocks import WanAttention
 from aiprod_components.architectures.hf.tiled_attention import Means, TiledAttention, choose_blocks
 from aiprod_components.kernels.block_attention import KEYS, Heads, attend_blocks
 
-SLA_QUERIES = 128  # queries in a block
-MIN_WEIGHT = 1e-5  # the epsilon that SLA adds to the divisor of its linear attention
+SLA_QUERIES_PER_BLOCK = 128  # queries in a block
+SLA_EPSILON = 1e-5  # the epsilon that SLA adds to the divisor of its linear attention
 
 
 class SparseLinearAttention:
@@ -40,16 +40,16 @@ class SparseLinearAttention:
     @torch.compiler.disable
     def attend(self, attn: Any, q: Heads, k: Heads, v: Heads) -> Heads:
         sizes = _count_tokens(k, KEYS)
-        means = _average_blocks(q, SLA_QUERIES, _count_tokens(q, SLA_QUERIES)), _average_blocks(k, KEYS, sizes)
+        means = _average_blocks(q, SLA_QUERIES_PER_BLOCK, _count_tokens(q, SLA_QUERIES_PER_BLOCK)), _average_blocks(k, KEYS, sizes)
         chosen = choose_blocks(*means, count=int(self._density * len(sizes)))
         estimate = attn.proj_l(_attend_linearly(q, k, v))
-        return attend_blocks(q, k, v, chosen, sizes, SLA_QUERIES) + estimate
+        return attend_blocks(q, k, v, chosen, sizes, SLA_QUERIES_PER_BLOCK) + estimate
 
 
 ATTENTIONS = {VSA: TiledAttention, SLA: SparseLinearAttention}
 
 
-def attend_sparsely(transformer: Any, sparse: Sparse) -> None:
+def attend_sparsely(transformer: Any, sparse: SparseConfig) -> None:
     """Switch each self-attention layer to sparse attention. A transformer without the method's extra layers stays dense."""
     layers = [block.attn1 for block in transformer.blocks]
     if not hasattr(layers[0], sparse.method.layer):
@@ -84,4 +84,4 @@ def _average_blocks(x: Heads, size: int, counts: Int[Tensor, " _"]) -> Means:
 def _attend_linearly(q: Heads, k: Heads, v: Heads) -> Heads:
     q, k = q.softmax(dim=-1).transpose(1, 2), k.softmax(dim=-1).transpose(1, 2)
     weights = q @ k.sum(dim=2)[..., None]
-    return (q @ (k.mT @ v.transpose(1, 2)) / (weights + MIN_WEIGHT)).transpose(1, 2)
+    return (q @ (k.mT @ v.transpose(1, 2)) / (weights + SLA_EPSILON)).transpose(1, 2)

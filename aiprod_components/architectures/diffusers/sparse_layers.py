@@ -7,13 +7,13 @@ from typing import Any, TypeVar
 import torch
 from torch import Tensor, nn
 
-from aiprod_components.architectures.diffusers.sparsity import VSA, Sparse
+from aiprod_components.architectures.diffusers.sparsity import VSA, SparseConfig
 from aiprod_components.errors import CheckpointError
 
 T = TypeVar("T", bound=Tensor)
 
 
-class WideLinear(nn.Linear):
+class UnquantizedLinear(nn.Linear):
     """A linear layer that is exempt from FP8 quantization, which applies only to plain `nn.Linear`."""
 
 
@@ -24,7 +24,7 @@ class SparseLayers:
     Unless the layers are `required`, a checkpoint without them is taken to be trained with dense attention.
     """
 
-    sparse: Sparse
+    sparse: SparseConfig
     source: str
     required: bool
 
@@ -66,7 +66,7 @@ class SparseLayers:
         for number, block in enumerate(network.blocks):
             attn = block.attn1
             # The authors of SLA do not quantize its small layer either.
-            kind, width = (nn.Linear, attn.inner_dim) if method == VSA else (WideLinear, attn.inner_dim // attn.heads)
+            kind, width = (nn.Linear, attn.inner_dim) if method == VSA else (UnquantizedLinear, attn.inner_dim // attn.heads)
             layer = kind(width, width, device="meta", dtype=attn.norm_q.weight.dtype).eval().requires_grad_(False)
             attn.add_module(method.layer, layer)
             shapes |= {key: weight.shape for key, weight in layer.named_parameters(f"blocks.{number}.attn1.{method.layer}")}

@@ -9,7 +9,7 @@ T = TypeVar("T")
 
 
 @dataclass(frozen=True)
-class Method:
+class SparseMethod:
     """A sparse attention method, which adds one layer to each self-attention.
 
     `layer` is that layer's name within `attn1`. `stored` lists the names that checkpoints use for it, relative to its block.
@@ -37,15 +37,15 @@ class Method:
 SELF_ATTENTION = ("attn1.", "self_attn.")  # the self-attention module's name in diffusers, and in the original Wan
 # Video Sparse Attention and Sparse-Linear Attention. Each lists every combination of the prefixes and spellings under
 # which checkpoints store its layer, such as `self_attn.to_gate_compress`.
-VSA = Method("VSA", "to_gate_compress", tuple(f"{place}{to}gate_compress" for place in ("", *SELF_ATTENTION) for to in ("", "to_")))
-SLA = Method("SLA", "proj_l", tuple(f"{place}{inner}proj_l" for place in SELF_ATTENTION for inner in ("", "attn_op.local_attn.")))
+VSA = SparseMethod("VSA", "to_gate_compress", tuple(f"{place}{to}gate_compress" for place in ("", *SELF_ATTENTION) for to in ("", "to_")))
+SLA = SparseMethod("SLA", "proj_l", tuple(f"{place}{inner}proj_l" for place in SELF_ATTENTION for inner in ("", "attn_op.local_attn.")))
 
 
 @dataclass(frozen=True)
-class Sparse:
+class SparseConfig:
     """A method, and the fraction of key blocks that it skips. At 0, attention is dense and the added layers are not loaded."""
 
-    method: Method
+    method: SparseMethod
     sparsity: float
 
     def select(self, stored: Mapping[str, T]) -> dict[str, T]:

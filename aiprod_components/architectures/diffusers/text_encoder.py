@@ -15,7 +15,7 @@ from aiprod_components.stages.base import Progress
 from aiprod_components.tensors import TensorTree
 
 # Pipelines that encode the negative prompt exactly like the prompt, and return the pair. Their negative prompts can be cached.
-IN_PAIRS = ("WanPipeline", "WanImageToVideoPipeline", "SkyReelsV2Pipeline", "SkyReelsV2ImageToVideoPipeline")
+SEPARATE_NEGATIVE_PIPELINES = ("WanPipeline", "WanImageToVideoPipeline", "SkyReelsV2Pipeline", "SkyReelsV2ImageToVideoPipeline")
 CACHED_NEGATIVES = 4  # encoded negative prompts to cache; most requests use the model's default
 
 
@@ -26,7 +26,7 @@ class DiffusersPromptEncoder:
         place = partial(prepare_encoder, options=family.options, device=device)
         parts = load_parts(family, "text_encoder", device=device, place=place)
         self._pipeline = PartialPipeline(family, parts, device=device)
-        self._in_pairs = (family.kind.text or family.kind.pipeline).name in IN_PAIRS
+        self._in_pairs = (family.kind.text or family.kind.pipeline).name in SEPARATE_NEGATIVE_PIPELINES
         self._negative = lru_cache(CACHED_NEGATIVES)(self._encode_alone)
 
     def run(self, call: EncodePrompt, progress: Progress) -> TensorTree:

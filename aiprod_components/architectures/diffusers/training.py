@@ -17,13 +17,13 @@ from einops import rearrange
 from jaxtyping import Float
 from torch import Tensor, nn
 
-from aiprod_components.architectures.diffusers.family import NOISES, DiffusersFamily
+from aiprod_components.architectures.diffusers.family import TRANSFORMER_NOISE, DiffusersFamily
 from aiprod_components.architectures.diffusers.kinds import WAN, WAN_IMAGE, WAN_VACE
 from aiprod_components.architectures.diffusers.loras import wan_name
-from aiprod_components.architectures.diffusers.wan_codec import CONDITION, SEEN, WanCodec, as_latents, as_tokens
+from aiprod_components.architectures.diffusers.wan_codec import CONDITION_KEY, IMAGE_EMBEDS_KEY, WanCodec, as_latents, as_tokens
 from aiprod_components.architectures.hf.prepare import prepare_transformer
 from aiprod_components.architectures.hf.training import check_in_diffusers, place_for_training, save_transformer
-from aiprod_components.families.training import NOTHING_GIVEN, Defaults, Expert, Placement, Training
+from aiprod_components.families.training import NO_EXTRA_INPUTS, Defaults, Expert, Placement, Training
 from aiprod_components.hub.catalogue import CATALOGUE
 from aiprod_components.tensors import PromptEmbeds
 from aiprod_components.values import VideoShape
@@ -38,7 +38,7 @@ SAMPLE_STEPS = 20  # steps of the sample videos made during training; fewer than
 ACTIVATIONS, ACTIVATIONS_WITH_TOKEN_LEVELS = 40, 70
 PROJECTIONS = r"to_(q|k|v|out\.0)"
 # The layers of each block that a LoRA can target, by group. Other trainers target the first three groups.
-GROUPS = {
+LORA_LAYER_GROUPS = {
     "attention": rf"attn1\.{PROJECTIONS}",
     "text": rf"attn2\.{PROJECTIONS}",
     "feed_forward": r"ffn\.net\.(0\.proj|2)",
@@ -66,15 +66,15 @@ class WanNetwork:
         video: VideoShape,
         reference: Float[Tensor, "B C T h w"] | None,
         sound: Float[Tensor, "B L C"] | None = None,
-        given: Mapping[str, Tensor] = NOTHING_GIVEN,
+        extra_inputs: Mapping[str, Tensor] = NO_EXTRA_INPUTS,
     ) -> Float[Tensor, "B N C"]:
         assert reference is None and sound is None, "planning refuses both for this network"
         latents, timestep = as_latents(noisy), rearrange(levels * TIMESTEPS, "b 1 t h w -> b (t h w)")
         length, dtype = self._family.kind.call["max_sequence_length"], self._family.options.dtype
         inputs = {
-            "hidden_states": torch.cat([latents, given[CONDITION]], dim=1) if CONDITION in given else latents,
+            "hidden_states": torch.cat([latents, extra_inputs[CONDITION_KEY]], dim=1) if CONDITION_KEY in extra_inputs else latents,
             "encoder_hidden_states": torch.cat([F.pad(each.embeds, (0, 0, 0, length - each.embeds.shape[1])) for each in prompts]),
-            **({"encoder_hidden_states_image": given[SEEN]} if SEEN in given else {}),
+            **({"encoder_hidden_states_image": extra_inputs[IMAGE_EMBEDS_KEY]} if IMAGE_EMBEDS_KEY in extra_inputs else {}),
         }
         # Weights in bfloat16 compute as when they are served. Autocast would round the embedding of the timestep, and on a GPU keep
         # queries and keys in float32, which `ACTIVATIONS` does not allow for.
@@ -100,8 +100,10 @@ def _experts(family: DiffusersFamily) -> Sequence[Expert[DiffusersFamily]]:
     if family.boundary is None:
         return (Expert(family),)
     levels = {"high": (family.boundary, 1.0), "low": (0.0, family.boundary)}
-    others = {name: part for name, part in family.parts.items() if name not in NOISES}
-    alone = {noise: replace(family, parts={**others, name: family.parts[name]}) for name, noise in NOISES.items() if family.has(name)}
+    others = {name: part for name, part in family.parts.items() if name not in TRANSFORMER_NOISE}
+    alone = {
+        noise: replace(family, parts={**others, name: family.parts[name]}) for name, noise in TRANSFORMER_NOISE.items() if family.has(name)
+    }
     return tuple(Expert(own, noise, levels[noise]) for noise, own in alone.items())
 
 
@@ -120,7 +122,7 @@ def _repository(family: DiffusersFamily) -> str | None:
 
 
 TRAINING = Training[DiffusersFamily](
-    layers={group: rf"^blocks\.\d+\.({inside})$" for group, inside in GROUPS.items()},
+    layers={group: rf"^blocks\.\d+\.({inside})$" for group, inside in LORA_LAYER_GROUPS.items()},
     network=WanNetwork,
     save=save_transformer,
     defaults=lambda family, teaches_word: Defaults(sample_steps=SAMPLE_STEPS),

@@ -26,7 +26,7 @@ from torch import Tensor
 
 from aiprod_components.architectures.diffusers.family import DiffusersFamily
 from aiprod_components.architectures.diffusers.parts import load_part
-from aiprod_components.architectures.diffusers.vae_tiles import VAES, Window, choose_mosaic, is_modest, kind_of, working_bytes
+from aiprod_components.architectures.diffusers.vae_tiles import VAES, Window, can_stay_untiled, choose_mosaic, vae_kind_of, working_bytes
 from aiprod_components.architectures.diffusers.wan_decoder import WanDecoder, stream_frames
 from aiprod_components.architectures.diffusers.wan_layers import WAN_VAE
 from aiprod_components.architectures.hf.preview import normalize
@@ -51,7 +51,7 @@ FORCED_BUDGETS = {
 }
 # The class names of the VAEs that several ranks can decode together. Their tiles are independent of each other, and
 # they call their decoder network in the way that the stand-in (`_OwnTiles`) expects.
-SHARED = {name for name, _ in VAES}
+MULTI_RANK_VAES = {name for name, _ in VAES}
 
 
 class DiffusersVAEDecoder(MultiRankDecoder):
@@ -59,15 +59,15 @@ class DiffusersVAEDecoder(MultiRankDecoder):
 
     def __init__(self, family: DiffusersFamily, *, device: torch.device, ranks: Ranks | None = None) -> None:
         """Load the VAE. With `ranks`, other processes decode some of the tiles. Raises ConfigError if this VAE cannot do that."""
-        if ranks is not None and (kind := family.parts["vae"][1]) not in SHARED:
+        if ranks is not None and (kind := family.parts["vae"][1]) not in MULTI_RANK_VAES:
             raise ConfigError(f"ranks cannot share the tiles of {kind}, the VAE of {family.name}; leave placement_group_bundles out")
         super().__init__(family, partial(TiledVAE, family), device=device, ranks=ranks)
         self._tiling = family.options.tiling
         self._rank_count = 1 if ranks is None else ranks.count
         self._budget = FORCED_BUDGETS.get(self._tiling) or memory_budget_of(family, device)
-        # Our own tiles need the VAE's memory footprint (`kind_of`). The VAE's fixed tiles are used without it, with
+        # Our own tiles need the VAE's memory footprint (`vae_kind_of`). The VAE's fixed tiles are used without it, with
         # `reference`, and with `tiling: always` on a VAE that cannot decode one latent frame at a time.
-        can_choose = not family.options.reference and kind_of(self._local.vae) is not None
+        can_choose = not family.options.reference and vae_kind_of(self._local.vae) is not None
         self._has_fixed_tiles = not can_choose or (self._tiling == "always" and not self._local.streams)
 
     def vae_frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
@@ -85,7 +85,7 @@ class DiffusersVAEDecoder(MultiRankDecoder):
 
     def decoding_bytes(self, call: DecodeVideo) -> float | None:
         vae = self._local.vae
-        if kind_of(vae) is None:
+        if vae_kind_of(vae) is None:
             return None
         budget = self._budget
         if self._has_fixed_tiles:
@@ -95,7 +95,7 @@ class DiffusersVAEDecoder(MultiRankDecoder):
 
     def _is_tiled(self, video: VideoShape) -> bool:
         """Return whether a video gets fixed tiles, or stays whole."""
-        return self._tiling == "always" or (self._tiling == "auto" and not is_modest(self._local.vae, video))
+        return self._tiling == "always" or (self._tiling == "auto" and not can_stay_untiled(self._local.vae, video))
 
     def _decode_fixed(self, clip: TensorTree, video: VideoShape, progress: Progress) -> Iterator[Tensor]:
         tiled = self._is_tiled(video)
@@ -199,7 +199,7 @@ class TiledVAE:
 
 def _load_vae(family: DiffusersFamily, device: torch.device) -> Any:
     vae = load_part(family, "vae")
-    if family.parts["vae"][1] == WAN_VAE and kind_of(vae) is not None and not family.options.reference:
+    if family.parts["vae"][1] == WAN_VAE and vae_kind_of(vae) is not None and not family.options.reference:
         is_wide = device.type == "cpu" or family.options.precision == "float32"
         vae.decoder = WanDecoder(vae.decoder, torch.float32 if is_wide else torch.float16)
         del vae.encoder

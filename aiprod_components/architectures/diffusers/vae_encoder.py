@@ -14,7 +14,7 @@ from torch import Tensor
 from aiprod_components.architectures.diffusers.family import DiffusersFamily
 from aiprod_components.architectures.diffusers.parts import load_parts
 from aiprod_components.architectures.diffusers.pipeline import PartialPipeline
-from aiprod_components.architectures.diffusers.vae_tiles import encoding_bytes, space_of
+from aiprod_components.architectures.diffusers.vae_tiles import encoding_bytes, spatial_compression_of
 from aiprod_components.architectures.diffusers.wan_encoder import WanEncoder
 from aiprod_components.architectures.diffusers.wan_layers import WAN_VAE
 from aiprod_components.calls import FLOAT32_BYTES, EncodeFirstFrame
@@ -30,7 +30,7 @@ from aiprod_components.values import Footage, InputImage, VideoShape
 
 GREY = 128  # the pixel value that Wan VACE, the video editing model, reads as unknown
 WHITE = 255  # the mask value of pixels that VACE generates
-SMALLEST = 16  # min side of a reference image in pixels, since VACE rounds it down to whole latents
+MIN_REFERENCE_SIDE = 16  # min side of a reference image in pixels, since VACE rounds it down to whole latents
 
 
 @dataclass(frozen=True)
@@ -65,7 +65,7 @@ class DiffusersVAEEncoder:
 
         parts = load_parts(family, "vae_encoder", device=device, place=place)
         self._vae = parts["vae"]
-        self._processor = VideoProcessor(vae_scale_factor=space_of(self._vae))
+        self._processor = VideoProcessor(vae_scale_factor=spatial_compression_of(self._vae))
         self._wan: WanEncoder | None = getattr(self._vae, "wan_encoder", None)
         self._pipeline, self._family, self._device = PartialPipeline(family, parts, device=device), family, device
 
@@ -181,7 +181,7 @@ def _reference(image: InputImage, video: VideoShape) -> Image.Image:
     """Return the whole image, which VACE fits into a white frame. An image that would shrink to nothing there is padded here."""
     whole = Image.fromarray(read_whole_image(image, field="reference_images"))
     scale = min(video.width / whole.width, video.height / whole.height)
-    if min(whole.size) * min(scale, 1) >= SMALLEST:
+    if min(whole.size) * min(scale, 1) >= MIN_REFERENCE_SIDE:
         return whole
     small = whole.resize((max(round(whole.width * scale), 1), max(round(whole.height * scale), 1)))
     return ImageOps.pad(small, (video.width, video.height), color="white")

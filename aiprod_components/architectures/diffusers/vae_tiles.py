@@ -14,9 +14,9 @@ from aiprod_components.models.tile_choice import FRAME_BYTES, WORKSPACE, Cut, Fo
 from aiprod_components.models.tiling import blend_weights, tiles_along
 from aiprod_components.values import VideoShape
 
-# A "modest" video is small enough to be decoded whole, even where the VAE's own fixed tiles are used (see `is_modest`).
-MODEST_FRAME = 480 * 832  # max pixels per frame of a modest video; applies to Wan's VAE only
-MODEST = 81 * MODEST_FRAME  # max pixels in all frames of a modest video
+# A "modest" video is small enough to be decoded whole, even where the VAE's own fixed tiles are used (see `can_stay_untiled`).
+MAX_UNTILED_FRAME_PIXELS = 480 * 832  # max pixels per frame of a modest video; applies to Wan's VAE only
+MAX_UNTILED_PIXELS = 81 * MAX_UNTILED_FRAME_PIXELS  # max pixels in all frames of a modest video
 ENCODER_FRACTION = 0.6  # an encoder's memory as a fraction of the decoder's: it is narrower, and does not upsample
 
 Window = tuple[slice, slice]  # a tile's rows and columns, in latents
@@ -31,13 +31,13 @@ class VAEKind:
     overlap: int = 64  # overlap of neighbouring tiles, in pixels
 
 
-IMAGES = VAEKind(Footprint(770), small=1024, overlap=256)  # the VAEs of image models
+IMAGE_VAE = VAEKind(Footprint(770), small=1024, overlap=256)  # the VAEs of image models
 # The known VAEs, by class name and spatial compression ratio.
 VAES = {
     (WAN_VAE, 8): VAEKind(Footprint(2900, 1250, at_once=2)),
     (WAN_VAE, 16): VAEKind(Footprint(2150, 1250, at_once=2)),
-    ("AutoencoderKL", 8): IMAGES,
-    ("AutoencoderKLFlux2", 8): IMAGES,
+    ("AutoencoderKL", 8): IMAGE_VAE,
+    ("AutoencoderKLFlux2", 8): IMAGE_VAE,
     ("AutoencoderKLQwenImage", 8): VAEKind(Footprint(1750)),
     ("AutoencoderKLHunyuanVideo", 8): VAEKind(Footprint(1500, 4600, at_once=5, pairs=4)),
     ("AutoencoderKLHunyuanVideo15", 16): VAEKind(Footprint(900, 3600)),
@@ -47,22 +47,22 @@ VAES = {
 }
 
 
-def space_of(vae: Any) -> int:
+def spatial_compression_of(vae: Any) -> int:
     """Return a VAE's spatial compression ratio: the pixels along one side of a latent."""
     return getattr(vae, "spatial_compression_ratio", 8)
 
 
-def kind_of(vae: Any) -> VAEKind | None:
-    return VAES.get((type(vae).__name__, space_of(vae)))
+def vae_kind_of(vae: Any) -> VAEKind | None:
+    return VAES.get((type(vae).__name__, spatial_compression_of(vae)))
 
 
-def is_modest(vae: Any, video: VideoShape) -> bool:
+def can_stay_untiled(vae: Any, video: VideoShape) -> bool:
     """Return whether a video is small enough to be decoded whole where the tiles are fixed.
 
     Wan's VAE needs as much memory for a short video as for a long one, so its frame size is limited too.
     """
-    has_large_frames = video.num_frames > 1 and video.height * video.width > MODEST_FRAME
-    return video.pixels <= MODEST and not (has_large_frames and type(vae).__name__ == WAN_VAE)
+    has_large_frames = video.num_frames > 1 and video.height * video.width > MAX_UNTILED_FRAME_PIXELS
+    return video.pixels <= MAX_UNTILED_PIXELS and not (has_large_frames and type(vae).__name__ == WAN_VAE)
 
 
 class Mosaic:
@@ -100,15 +100,15 @@ def working_bytes(vae: Any, latents: Tensor, video: VideoShape, *, budget: Memor
 
 def encoding_bytes(vae: Any, video: VideoShape, *, frames: int) -> float | None:
     """Estimate the memory in which a VAE encodes a whole video to so many latent frames. None: its kind is not known."""
-    if (kind := kind_of(vae)) is None:
+    if (kind := vae_kind_of(vae)) is None:
         return None
-    space = space_of(vae)
+    space = spatial_compression_of(vae)
     numbers = ENCODER_FRACTION * kind.footprint.numbers((frames, video.height // space, video.width // space), space=space)
     return WORKSPACE * (next(vae.parameters()).element_size() * numbers + 2 * FRAME_BYTES * video.pixels)  # pipelines copy the video
 
 
 def _count_bytes(vae: Any, video: VideoShape, tile: Size) -> int:
-    space = space_of(vae)
+    space = spatial_compression_of(vae)
     number_bytes = next(vae.decoder.parameters()).element_size()
     return number_bytes * VAES[type(vae).__name__, space].footprint.numbers(tile, space=space) + FRAME_BYTES * video.pixels
 
@@ -119,11 +119,11 @@ def _count_frames(latents: Tensor) -> int:
 
 def choose_mosaic(vae: Any, latents: Tensor, video: VideoShape, *, budget: MemoryBudget, ranks: int) -> Mosaic:
     """Choose the tiles for a VAE whose kind is known."""
-    space = space_of(vae)
+    space = spatial_compression_of(vae)
     kind = VAES[type(vae).__name__, space]
     overlap = kind.overlap // space
     sides = latents.shape[-2:]
     in_time = [Cut(1, _count_frames(latents))]
     cuts = [in_time, *(find_cuts(side, small=kind.small // space, overlap=overlap) for side in sides)]
-    _, *sizes = choose_size(cuts, partial(_count_bytes, vae, video), budget, is_modest=is_modest(vae, video), ranks=ranks)
+    _, *sizes = choose_size(cuts, partial(_count_bytes, vae, video), budget, is_modest=can_stay_untiled(vae, video), ranks=ranks)
     return Mosaic(*(tiles_along(side, tile=max(size, overlap + 1), overlap=overlap) for side, size in zip(sides, sizes, strict=True)))

@@ -13,13 +13,13 @@ from aiprod_components.architectures.diffusers.family import DiffusersFamily
 from aiprod_components.architectures.diffusers.parts import load_part
 from aiprod_components.architectures.diffusers.text_encoder import DiffusersPromptEncoder
 from aiprod_components.calls import EncodePrompt
-from aiprod_components.families.training import LATENTS
+from aiprod_components.families.training import LATENTS_KEY
 from aiprod_components.local import NoProgress
 from aiprod_components.tensors import PromptEmbeds, TensorTree
 from aiprod_components.values import VideoShape
 
 # Names of the extra inputs of image-to-video models: the conditioning channels, and for Wan 2.1 the CLIP image embeddings.
-CONDITION, SEEN = "condition", "image_embeds"
+CONDITION_KEY, IMAGE_EMBEDS_KEY = "condition", "image_embeds"
 PATCH = 2  # latents along each side of a token
 
 
@@ -41,13 +41,13 @@ class WanCodec:
     @torch.inference_mode()
     def encode_clip(self, pixels: UInt8[Tensor, "1 T H W 3"], video: VideoShape) -> dict[str, Tensor]:
         frames = rearrange(pixels.to(self._device), "b t h w c -> b c t h w") / 255 * 2 - 1
-        encoded = {LATENTS: as_tokens(self._encode(frames))}
+        encoded = {LATENTS_KEY: as_tokens(self._encode(frames))}
         # An image-to-video model is conditioned on the clip's first frame, and some also on its last. `given` has the
         # indices of these frames.
         if given := [frame for field, frame in (("image", 0), ("last_frame", -1)) if field in self._family.required_fields]:
-            encoded[CONDITION] = self._condition(frames, given)
+            encoded[CONDITION_KEY] = self._condition(frames, given)
             if self._family.has("image_encoder"):
-                encoded[SEEN] = self._see([Image.fromarray(pixels[0, frame].numpy()) for frame in given])
+                encoded[IMAGE_EMBEDS_KEY] = self._see([Image.fromarray(pixels[0, frame].numpy()) for frame in given])
         return {name: tensor.cpu() for name, tensor in encoded.items()}
 
     def _encode(self, frames: Float[Tensor, "1 3 T H W"]) -> Float[Tensor, "1 c t h w"]:

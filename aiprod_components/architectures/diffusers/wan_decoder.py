@@ -13,7 +13,7 @@ from jaxtyping import Float
 from torch import Tensor, nn
 
 from aiprod_components.architectures.diffusers import wan_layers
-from aiprod_components.architectures.diffusers.wan_layers import Chunk, Past
+from aiprod_components.architectures.diffusers.wan_layers import Chunk, FrameCache
 from aiprod_components.kernels.frame_convolution import convolve_planes
 
 logger = logging.getLogger(__name__)
@@ -40,7 +40,7 @@ class WanDecoder(nn.Module):
         `frame_cache` has an entry for each convolution in `self.causal`: the last frames of its previous input, or
         None at the start of a video. The list is updated in place.
         """
-        past: Past = {layer: frames for layer, frames in zip(self.causal, frame_cache, strict=True) if frames is not None}
+        past: FrameCache = {layer: frames for layer, frames in zip(self.causal, frame_cache, strict=True) if frames is not None}
         is_first = not past
         frame_cache.clear()  # so that each layer frees its old frames
         x = wan_layers.run_convolution(self.layers.conv_in, wan_layers.as_chunk(x).to(self.dtype), past)

@@ -19,22 +19,22 @@ from torch import Tensor, nn
 
 from aiprod_components.architectures.diffusers import wan_layers
 from aiprod_components.architectures.diffusers.pipeline import as_encoded
-from aiprod_components.architectures.diffusers.wan_layers import Chunk, Past
+from aiprod_components.architectures.diffusers.wan_layers import Chunk, FrameCache
 from aiprod_components.kernels.frame_convolution import convolve_frames
 
-CHUNK = 4  # video frames in each latent frame but the first
+FRAMES_PER_LATENT = 4  # video frames in each latent frame but the first
 
 
 @dataclass
 class _Layer:
     """One encoder layer, with its state during one video. It looks `reach` frames back, and outputs one frame for every `stride`."""
 
-    run: Callable[[Chunk, Past], Chunk]
+    run: Callable[[Chunk, FrameCache], Chunk]
     reach: int
     stride: int = 1
     last: Tensor | None = None  # its latest output frame
 
-    def advance(self, x: Chunk, equal: int, past: Past) -> tuple[Chunk, int]:
+    def advance(self, x: Chunk, equal: int, past: FrameCache) -> tuple[Chunk, int]:
         """Encode the next chunk of frames, or repeat the last output frame if the result is known to equal it.
 
         `equal` is the number of identical frames at the end of the layer's input so far. Return the output chunk, and
@@ -77,12 +77,12 @@ def find_repeats(video: Float[Tensor, "1 3 T H W"]) -> list[bool]:
 def _encode(layers: Any, video: Float[Tensor, "1 3 T H W"], repeats: Sequence[bool], *, patch: int) -> Float[Tensor, "1 C t h w"]:
     """Run diffusers' encoder `layers` over a video. `repeats` is as `find_repeats` returns it."""
     steps = [_layer_of(each) for each in (layers.conv_in, *layers.down_blocks, layers.mid_block)]
-    steps.append(_Layer(partial(wan_layers.run_head, layers), wan_layers.REACH))
+    steps.append(_Layer(partial(wan_layers.run_head, layers), wan_layers.LOOKBACK_FRAMES))
     equal_until = list(accumulate(repeats, lambda count, is_repeat: count + 1 if is_repeat else 1, initial=1))
-    past: Past = {}
+    past: FrameCache = {}
     latents: list[Tensor] = []
-    for end in range(1, video.shape[2] + 1, CHUNK):
-        x = rearrange(video[0, :, max(end - CHUNK, 0) : end], "c t (h y) (w x) -> t h w (c x y)", x=patch, y=patch)
+    for end in range(1, video.shape[2] + 1, FRAMES_PER_LATENT):
+        x = rearrange(video[0, :, max(end - FRAMES_PER_LATENT, 0) : end], "c t (h y) (w x) -> t h w (c x y)", x=patch, y=patch)
         equal = equal_until[end - 1]
         for step in steps:
             x, equal = step.advance(x, equal, past)
@@ -97,7 +97,7 @@ def _layer_of(module: nn.Module) -> _Layer:
     return _Layer(partial(RUNS[type(module).__name__], module), reach, math.prod(each.stride[0] for each in causal))
 
 
-def _run_downsampler(layer: Any, x: Chunk, past: Past) -> Chunk:
+def _run_downsampler(layer: Any, x: Chunk, past: FrameCache) -> Chunk:
     x = layer.resample(x.movedim(-1, 1)).movedim(1, -1)
     if layer.mode != "downsample3d":
         return x
@@ -108,14 +108,14 @@ def _run_downsampler(layer: Any, x: Chunk, past: Past) -> Chunk:
     return convolve_frames(torch.cat([before, x]), layer.time_conv.weight, stride=2).add_(layer.time_conv.bias)
 
 
-def _run_level(level: Any, x: Chunk, past: Past) -> Chunk:
+def _run_level(level: Any, x: Chunk, past: FrameCache) -> Chunk:
     shortcut = wan_layers.as_chunk(level.avg_shortcut(wan_layers.as_video(x)))
     for block in level.resnets:
         x = wan_layers.run_residual(block, x, past)
     return (x if level.downsampler is None else _run_downsampler(level.downsampler, x, past)) + shortcut
 
 
-RUNS: dict[str, Callable[[Any, Chunk, Past], Chunk]] = {
+RUNS: dict[str, Callable[[Any, Chunk, FrameCache], Chunk]] = {
     "WanCausalConv3d": wan_layers.run_convolution,
     "WanResidualBlock": wan_layers.run_residual,
     "WanMidBlock": wan_layers.run_middle,

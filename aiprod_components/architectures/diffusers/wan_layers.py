@@ -14,9 +14,9 @@ from aiprod_components.kernels.frame_convolution import convolve_frames
 from aiprod_components.kernels.vae import activate_frames, add_shortcut
 
 WAN_VAE = "AutoencoderKLWan"
-REACH = 2  # frames that a causal convolution looks back
+LOOKBACK_FRAMES = 2  # frames that a causal convolution looks back
 Chunk = Float[Tensor, "_ _ _ _"]  # time, height, width, channels
-Past = dict[nn.Module, Tensor]  # the cached last frames of each convolution
+FrameCache = dict[nn.Module, Tensor]  # the cached last frames of each convolution
 
 
 def as_chunk(video: Float[Tensor, "1 C T H W"]) -> Chunk:
@@ -34,14 +34,14 @@ def put_channels_last(network: nn.Module) -> None:
             layer.weight.data = layer.weight.movedim(1, -1).contiguous().movedim(-1, 1)
 
 
-def run_convolution(layer: Any, x: Chunk, past: Past) -> Chunk:
+def run_convolution(layer: Any, x: Chunk, past: FrameCache) -> Chunk:
     """Run a causal convolution that has no norm before it."""
-    joined = torch.cat([_take_past(layer, x, past), x])
-    past[layer] = joined[-REACH:].clone()
+    joined = torch.cat([_take_cached_frames(layer, x, past), x])
+    past[layer] = joined[-LOOKBACK_FRAMES:].clone()
     return convolve_frames(joined, layer.weight).add_(layer.bias)
 
 
-def run_residual(block: Any, x: Chunk, past: Past) -> Chunk:
+def run_residual(block: Any, x: Chunk, past: FrameCache) -> Chunk:
     """Run a residual block. Each convolution's bias is added by the fused kernel that follows it."""
     made = _activate_and_convolve(block.norm1, block.conv1, x, past)
     made = _activate_and_convolve(block.norm2, block.conv2, made, past, bias=block.conv1.bias)
@@ -57,26 +57,26 @@ def run_pointwise(layer: Any, x: Chunk) -> Chunk:
     return F.linear(x, layer.weight.flatten(1), layer.bias)
 
 
-def run_middle(block: Any, x: Chunk, past: Past) -> Chunk:
+def run_middle(block: Any, x: Chunk, past: FrameCache) -> Chunk:
     x = run_residual(block.resnets[0], x, past)
     x = as_chunk(block.attentions[0](as_video(x))).contiguous()
     return run_residual(block.resnets[1], x, past)
 
 
-def run_head(network: Any, x: Chunk, past: Past) -> Chunk:
+def run_head(network: Any, x: Chunk, past: FrameCache) -> Chunk:
     """Run the last norm and convolution of an encoder or a decoder. The result is in float32."""
     return _activate_and_convolve(network.norm_out, network.conv_out, x, past) + network.conv_out.bias.float()
 
 
-def _activate_and_convolve(norm: Any, layer: Any, x: Chunk, past: Past, *, bias: Tensor | None = None) -> Chunk:
+def _activate_and_convolve(norm: Any, layer: Any, x: Chunk, past: FrameCache, *, bias: Tensor | None = None) -> Chunk:
     """Run norm, SiLU and a convolution, whose bias the caller adds. `bias` is one that `x` still lacks."""
     is_first_frame = layer not in past and len(x) == 1
     bias = x.new_zeros(x.shape[-1]) if bias is None else bias
-    joined, past[layer] = activate_frames(x, bias, norm.gamma.flatten(), _take_past(layer, x, past))
+    joined, past[layer] = activate_frames(x, bias, norm.gamma.flatten(), _take_cached_frames(layer, x, past))
     if is_first_frame:  # the other weights would meet only zeros
-        return convolve_frames(joined[REACH:], layer.weight[:, :, REACH:])
+        return convolve_frames(joined[LOOKBACK_FRAMES:], layer.weight[:, :, LOOKBACK_FRAMES:])
     return convolve_frames(joined, layer.weight)
 
 
-def _take_past(layer: nn.Module, x: Chunk, past: Past) -> Chunk:
-    return past.pop(layer) if layer in past else x.new_zeros(REACH, *x.shape[1:])
+def _take_cached_frames(layer: nn.Module, x: Chunk, past: FrameCache) -> Chunk:
+    return past.pop(layer) if layer in past else x.new_zeros(LOOKBACK_FRAMES, *x.shape[1:])

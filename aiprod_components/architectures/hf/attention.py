@@ -13,14 +13,14 @@ from diffusers.models.attention_dispatch import AttentionBackendName, dispatch_a
 from torch import Tensor, nn
 
 from aiprod_components.architectures.hf.flash4 import attend_flash4, use_flash4
-from aiprod_components.architectures.hf.processors import own_processor
+from aiprod_components.architectures.hf.processors import replacement_processor
 from aiprod_components.families.options import AUTO
 from aiprod_components.kernels.attention import attends, fastest, unusable_backend
 from aiprod_components.kernels.attention_backends import ATTENTIONS, FLASH4, NATIVE
 
 # The keyword arguments through which an attention layer may receive a mask. Passed by position, a mask is the third
 # argument.
-MASKS = ("attention_mask", "encoder_hidden_states_mask")
+MASK_ARGUMENTS = ("attention_mask", "encoder_hidden_states_mask")
 
 
 def choose_attention(option: str, device: torch.device, *, dtype: torch.dtype) -> str:
@@ -51,7 +51,7 @@ def use_attention(transformer: nn.Module, name: str, *, device: torch.device, ha
         if name == FLASH4:
             use_flash4(layer)
         # Some of diffusers' processors are replaced by ours (see `processors.py`), which take the backend directly.
-        if (processor := own_processor(layer.processor, name, device=device, has_graphs=has_graphs)) is not None:
+        if (processor := replacement_processor(layer.processor, name, device=device, has_graphs=has_graphs)) is not None:
             layer.processor = processor  # Mochi's layer has no `set_processor`
             continue
         _set_backend(layer, name)
@@ -65,7 +65,7 @@ def _choose_for_call(name: str, layer: Any, args: tuple[Any, ...], kwargs: dict[
     Qwen-Image and Z-Image pass a mask only when a prompt is padded. The other backends are checked only on forward
     passes.
     """
-    is_masked = any(mask is not None for mask in (*args[2:3], *(kwargs.get(key) for key in MASKS)))
+    is_masked = any(mask is not None for mask in (*args[2:3], *(kwargs.get(key) for key in MASK_ARGUMENTS)))
     _set_backend(layer, NATIVE if is_masked or torch.is_grad_enabled() else name)
 
 

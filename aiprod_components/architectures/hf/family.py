@@ -24,13 +24,13 @@ from aiprod_components.architectures.hf.folder import (
 )
 from aiprod_components.architectures.hf.hub_folder import fetch_weights
 from aiprod_components.architectures.hf.options import ComputeOptions
-from aiprod_components.architectures.hf.weights.single_header import FileForm, Header, find_quantized, select_keys
+from aiprod_components.architectures.hf.weights.single_header import FileAdapter, Header, find_quantized, select_keys
 from aiprod_components.errors import CheckpointError, checkpoint_errors
 from aiprod_components.extras import install_command
 from aiprod_components.families.base import Family
-from aiprod_components.families.components import Component, Description
-from aiprod_components.families.content import Content
-from aiprod_components.families.fingerprint import Files, fingerprint_of
+from aiprod_components.families.components import Component, NetworkDescription
+from aiprod_components.families.content import NetworkContent
+from aiprod_components.families.fingerprint import NamedFiles, fingerprint_of
 from aiprod_components.files.digests import digest_of_file, digests_of_files
 from aiprod_components.files.file_changes import FileSnapshot
 from aiprod_components.hub.repositories import HubName, fetch_header, find_name, is_named
@@ -67,8 +67,8 @@ class FolderFamily(Family):
         return self.weights
 
     def part(self, name: str) -> Path:
-        """Return the folder of a part. `replaced` maps a part to another model folder that supplies it instead."""
-        return self.replaced.get(name, self.folder) / name
+        """Return the folder of a part. `replaced_folders` maps a part to another model folder that supplies it instead."""
+        return self.replaced_folders.get(name, self.folder) / name
 
     def class_of(self, name: str) -> tuple[str, str]:
         """Return the library and the class of a part."""
@@ -85,13 +85,13 @@ class FolderFamily(Family):
         """Return the layers that a part may have beyond those of its class."""
         return None
 
-    def form_of(self, name: str) -> FileForm | None:
+    def file_adapter_of(self, name: str) -> FileAdapter | None:
         """Return how a single-file checkpoint of this part differs from the part's class in diffusers, if it does."""
         return None
 
     def hub_of(self, network: str) -> HubName | None:
         """Return the repository that a network's weights come from, or None for local weights."""
-        return super().hub_of(network) if network in self.replaced else self.hub
+        return super().hub_of(network) if network in self.replaced_folders else self.hub
 
     def sharing_error(self, stage: str) -> str | None:
         """Return why a stage cannot span several ranks, or None if it can."""
@@ -101,7 +101,7 @@ class FolderFamily(Family):
 
     def single_file(self, name: str) -> str | None:
         """Return the file that replaces a part's weights, as the options name it."""
-        return None if name in self.replaced else self.options.files.get(name)
+        return None if name in self.replaced_folders else self.options.files.get(name)
 
     def is_deferred(self, name: str) -> bool:
         """Return whether a part's folder need not have its weights before a stage loads them."""
@@ -132,21 +132,21 @@ class FolderFamily(Family):
             return super().count_weights(name)
         return sum(weight.numel() for weight in self.outline(name).parameters())
 
-    def content_of(self, name: str) -> Content:
+    def content_of(self, name: str) -> NetworkContent:
         if name in self.components:
             return super().content_of(name)
         kind = self.class_of(name), str(self.dtype_of(name)), describe_config(self.part(name))
         if (file := self.single_file(name)) is not None:
             named = find_name(file)
-            return Content(kind, (Path(file),)) if named is None else Content((kind, named))
+            return NetworkContent(kind, (Path(file),)) if named is None else NetworkContent((kind, named))
         if (hub := self.hub_of(name)) is not None:
-            return Content((kind, hub.weight_hashes(name) or hub))
-        return Content(kind, tuple(weight_files(self.part(name))))
+            return NetworkContent((kind, hub.weight_hashes(name) or hub))
+        return NetworkContent(kind, tuple(weight_files(self.part(name))))
 
     def quantized_bytes(self, name: str) -> int | None:
         header = self._header_of(name)
         if header and (
-            stay_quantized := find_quantized(header, name, self.form_of(name)).values()
+            stay_quantized := find_quantized(header, name, self.file_adapter_of(name)).values()
         ):  # not the file's size: it may hold other networks
             whole = sum(weight.nbytes for weight in self.outline(name).parameters())
             replaced = sum(each.numbers for each in stay_quantized) * self.dtype_of(name).itemsize
@@ -162,19 +162,19 @@ class FolderFamily(Family):
     def file_of(self, name: str, folder: Path) -> Path:
         return super().file_of(name, folder) if name in self.components else folder / name / "config.json"
 
-    def describe(self, name: str, folder: Path | None) -> Description:
+    def describe(self, name: str, folder: Path | None) -> NetworkDescription:
         assert folder is not None, "this family always has a folder"
         if name in self.components:
             return self.components[name].describe(name, folder)
         if folder == self.folder_of(name) and self.is_deferred(name):
-            return Description(describe_config(folder / name), self.shapes(name))
-        return Description(*describe_part(folder / name))
+            return NetworkDescription(describe_config(folder / name), self.shapes(name))
+        return NetworkDescription(*describe_part(folder / name))
 
     def shapes(self, name: str) -> dict[str, tuple[int, ...]]:
         """Return the shapes of a part's weights: by their headers, or where they are not here by its config, which takes seconds."""
         if not self.is_deferred(name):
             return shapes_of(self.part(name))
-        if self.single_file(name) is None or self.form_of(name) is None:  # or the file may have other shapes than the folder
+        if self.single_file(name) is None or self.file_adapter_of(name) is None:  # or the file may have other shapes than the folder
             with suppress(CheckpointError):
                 return shapes_of(self.part(name))
         return {key: tuple(weight.shape) for key, weight in self.outline(name).state_dict().items()}
@@ -189,7 +189,7 @@ class FolderFamily(Family):
             return self.components[name].outline(name, self.folder_of(name))
         with torch.device("meta"):
             network = build_network(*self.class_of(name), folder=self.part(name), dtype=self.dtype_of(name))
-        if self.single_file(name) is not None and (form := self.form_of(name)) is not None:
+        if self.single_file(name) is not None and (form := self.file_adapter_of(name)) is not None:
             header = self._header_of(name)
             form.reshape(network, {own: header[key].shape for own, key in select_keys(header, name, form).items()})
         return network
@@ -219,7 +219,7 @@ class FolderFamily(Family):
             if single is None:
                 unread = open_network(self.part(name), kind, dtype=dtype, used=used, extension=extension)
             else:
-                form = self.form_of(name)
+                form = self.file_adapter_of(name)
                 unread = open_single_file(single, self.part(name), kind, dtype=dtype, used=used, extension=extension, form=form)
             return seed_noise(read_weights(unread, conversion, origin=origin))
 
@@ -274,13 +274,13 @@ class FolderFamily(Family):
         digests_of_files(self.hashed_files())  # all at once, which reads them in parallel
         singles = {part: str(find_name(file) or digest_of_file(Path(file))) for part, file in self.options.files.items()}
         # Where a file or a folder lies does not count.
-        options = asdict(self.options) | dict.fromkeys(self.options.on_the_hub) | singles
+        options = asdict(self.options) | dict.fromkeys(self.options.hub_options) | singles
         own = {"options": options, "watermark": self.describe_watermark(), "encoding": asdict(self.encoding), "hub": str(self.hub)}
-        named = {part: str(hub) for part in self.replaced if (hub := self.hub_of(part))}
+        named = {part: str(hub) for part in self.replaced_folders if (hub := self.hub_of(part))}
         return fingerprint_of({**tables, **own, "named": named, "helpers": self.hash_helpers()}, self._own_files())
 
-    def _own_files(self) -> Files:
-        here = {part: folder for part, folder in self.replaced.items() if not self.hub_of(part)}
+    def _own_files(self) -> NamedFiles:
+        here = {part: folder for part, folder in self.replaced_folders.items() if not self.hub_of(part)}
         loaded = [name for name in self._networks() if self.single_file(name) is None]
         return files_to_hash(None if self.hub else self.folder, replaced=here, loaded=[*loaded, *self.components])
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from aiprod_components.errors import CheckpointError, repair_hint
-from aiprod_components.families.fingerprint import Files, files_below, files_in
+from aiprod_components.families.fingerprint import NamedFiles, files_below, files_in
 from aiprod_components.files.unfinished_downloads import check_download
 from aiprod_components.hub.cache import are_of_two_versions
 from aiprod_components.models.tensor_file import TensorFile
@@ -19,7 +19,7 @@ from aiprod_components.models.tensor_file import TensorFile
 Config = dict[str, Any]
 T = TypeVar("T")
 
-LICENCES = ("LICENSE", "LICENSE.txt", "LICENSE.md")  # the names that a licence file may have
+LICENCE_FILES = ("LICENSE", "LICENSE.txt", "LICENSE.md")  # the names that a licence file may have
 UNKNOWN_LICENCE = "not said in the checkpoint's folder; see the terms under which it was published"
 
 # The prefixes of weight file names, in transformers and in diffusers.
@@ -29,7 +29,7 @@ TRANSFORMERS_STEM, DIFFUSERS_STEM = "model", "diffusion_pytorch_model"
 TRANSFORMERS_PARTS = ("text_encoder", "image_encoder")
 
 # The config file of each part that has no weights, by the prefix of the part's name.
-CONFIGS = {
+CONFIG_FILES = {
     "tokenizer": "tokenizer_config.json",
     "scheduler": "scheduler_config.json",
     "guider": "guider_config.json",
@@ -38,18 +38,18 @@ CONFIGS = {
 }
 
 # Quantized formats that diffusers cannot load, each with the suffixes of its scale tensors. The first match names the format.
-SCALED = {"NVFP4": (".weight_scale_2",), "scaled fp8": (".weight_scale", ".scale_weight", "scaled_fp8")}
+SCALED_FORMATS = {"NVFP4": (".weight_scale_2",), "scaled fp8": (".weight_scale", ".scale_weight", "scaled_fp8")}
 PRECISIONS = ("F64", "F32", "F16", "BF16")  # accepted dtypes; casting any other would change what its values mean
-INTEGERS = ("position_ids", "num_batches_tracked")  # integer tensors that no computation uses, so their dtype does not matter
+UNUSED_INTEGER_TENSORS = ("position_ids", "num_batches_tracked")  # integer tensors that no computation uses, so their dtype does not matter
 
 # Files that transformers would load instead of the weights beside them, or on top of them.
-OVERRIDES = ("adapter_config.json", "shard-?????-model-*.safetensors")
+OVERRIDING_FILES = ("adapter_config.json", "shard-?????-model-*.safetensors")
 GGUF = ".gguf"
 # A hint that several error messages end with.
-AS_FILE = "for a transformer name the file as the family's arg transformer"
+SINGLE_FILE_HINT = "for a transformer name the file as the family's arg transformer"
 BYTE_ORDER_MARK = b"\xef\xbb\xbf"
 # The JSON files that may begin with a byte order mark. The libraries refuse one in any other file.
-READ_ONLY_HERE = ("model_index.json", "scheduler_config.json")
+FILES_ALLOWING_BOM = ("model_index.json", "scheduler_config.json")
 
 # The endings of the files that affect results, and so count in a model's fingerprint.
 HASHED_ENDINGS = (
@@ -64,7 +64,7 @@ HASHED_ENDINGS = (
 # Config fields that do not affect results.
 IGNORED_FIELDS = ("_diffusers_version", "_name_or_path", "transformers_version", "torch_dtype", "dtype")
 
-KINDS: dict[type, str] = {int: "a whole number", list: "a list", dict: "an object"}  # how error messages name JSON types
+JSON_TYPE_NAMES: dict[type, str] = {int: "a whole number", list: "a list", dict: "an object"}  # how error messages name JSON types
 
 
 def read_json(file: Path) -> Config:
@@ -72,7 +72,7 @@ def read_json(file: Path) -> Config:
     check_download(file)
     try:
         content = file.read_bytes()
-        if content.startswith(BYTE_ORDER_MARK) and file.name not in READ_ONLY_HERE:
+        if content.startswith(BYTE_ORDER_MARK) and file.name not in FILES_ALLOWING_BOM:
             raise CheckpointError(f"{file} begins with a byte order mark, which the libraries that load it refuse; save it without one")
         read = json.loads(content.decode("utf-8-sig"))
     except FileNotFoundError as error:
@@ -93,14 +93,14 @@ def read_shapes(file: Path) -> dict[str, tuple[int, ...]]:
     """Read the shape of every tensor from a file's header. Raises CheckpointError for a format that diffusers does not load."""
     tensors = open_weights(file)
     shapes = tensors.shapes
-    for kind, endings in SCALED.items():
+    for kind, endings in SCALED_FORMATS.items():
         if scale := next((name for name in shapes if name.endswith(endings)), None):
-            way_out = "" if kind == "NVFP4" else f", or {AS_FILE}"
+            way_out = "" if kind == "NVFP4" else f", or {SINGLE_FILE_HINT}"
             raise CheckpointError(
                 f"{file} holds {kind} weights ({scale}), which diffusers does not load; fetch the bfloat16 weights{way_out}"
             )
     for name, entry in tensors.entries.items():
-        if (precision := entry.dtype) not in PRECISIONS and name.rpartition(".")[2] not in INTEGERS:
+        if (precision := entry.dtype) not in PRECISIONS and name.rpartition(".")[2] not in UNUSED_INTEGER_TENSORS:
             raise CheckpointError(f"{file} holds {precision} weights ({name}), which mean nothing as they are; fetch the bfloat16 weights")
     return shapes
 
@@ -137,7 +137,7 @@ def weight_files(part: Path) -> list[Path]:
     if other := min(part.glob("*.safetensors"), default=None):
         raise CheckpointError(f"{part} has {other.name}, but neither {whole.name} nor its index of parts, {index.name}; fetch that as well")
     if other := min(part.glob(f"*{GGUF}"), default=None):
-        raise CheckpointError(f"{other} is a GGUF file; fetch the .safetensors files of {part.name}, or {AS_FILE}")
+        raise CheckpointError(f"{other} is a GGUF file; fetch the .safetensors files of {part.name}, or {SINGLE_FILE_HINT}")
     raise CheckpointError(f"{part} has no .safetensors file; fetch the weights of this part of the checkpoint")
 
 
@@ -175,7 +175,7 @@ def shapes_of(part: Path) -> dict[str, tuple[int, ...]]:
     return {key: shape for file in weight_files(part) for key, shape in read_shapes(file).items()}
 
 
-def files_to_hash(folder: Path | None, *, replaced: Mapping[str, Path], loaded: Collection[str]) -> Files:
+def files_to_hash(folder: Path | None, *, replaced: Mapping[str, Path], loaded: Collection[str]) -> NamedFiles:
     """Return all files that a family's results depend on, by name. `replaced` are parts that come from other folders.
 
     Of weights only those count that the networks in `loaded` are read from: a folder may hold hundreds of gigabytes in other forms.
@@ -243,7 +243,7 @@ def read_index(index: Path) -> dict[str, str]:
 
 def config_of(part: Path) -> Path:
     """Return the file with a part's config. Parts with weights have a config.json."""
-    return part / next((file for kind, file in CONFIGS.items() if part.name.startswith(kind)), "config.json")
+    return part / next((file for kind, file in CONFIG_FILES.items() if part.name.startswith(kind)), "config.json")
 
 
 def _check_config(part: Path) -> None:
@@ -253,7 +253,7 @@ def _check_config(part: Path) -> None:
         raise CheckpointError(f"{part} holds quantized weights (quantization_config in config.json); fetch the bfloat16 weights")
     if config.get("transformers_weights") is not None:
         raise CheckpointError(f"{part / 'config.json'} names other weights (transformers_weights)", hint="take that out")
-    if stem_of(part) == TRANSFORMERS_STEM and (other := min((path for name in OVERRIDES for path in part.glob(name)), default=None)):
+    if stem_of(part) == TRANSFORMERS_STEM and (other := min((path for name in OVERRIDING_FILES for path in part.glob(name)), default=None)):
         raise CheckpointError(f"{other} would be loaded over the weights beside it; take it out of the folder")
 
 
@@ -263,7 +263,7 @@ def value_of(config: Config, key: str, *, kind: type[T], file: Path) -> T | None
         return None
     # In Python, True is an int.
     if not isinstance(value := config[key], kind) or isinstance(value, bool):
-        raise CheckpointError(f"{file} is damaged ({key} is {repr(value)[:80]}, and not {KINDS[kind]})", hint=repair_hint(file))
+        raise CheckpointError(f"{file} is damaged ({key} is {repr(value)[:80]}, and not {JSON_TYPE_NAMES[kind]})", hint=repair_hint(file))
     return value
 
 
@@ -273,7 +273,7 @@ def licence_of(folder: Path) -> str:
 
 
 def _read_licence(folder: Path) -> str:
-    for name in LICENCES:
+    for name in LICENCE_FILES:
         if (folder / name).is_file():
             lines = (_printable(line).strip(" #") for line in (folder / name).read_text(errors="replace").splitlines())
             return next((line for line in lines if line), name)

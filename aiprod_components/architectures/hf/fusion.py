@@ -25,8 +25,8 @@ from aiprod_components.kernels.float8 import (
 )
 from aiprod_components.lora.weight_changes import LowRank
 
-MIN_PRESERVED = 0.9  # round to nearest if that preserves at least this fraction of the LoRA's change
-PART = 2**18  # values processed at a time, to fit the CPU's cache; also the sample that decides how a layer is rounded
+MIN_PRESERVED_FRACTION = 0.9  # round to nearest if that preserves at least this fraction of the LoRA's change
+CHUNK_VALUES = 2**18  # values processed at a time, to fit the CPU's cache; also the sample that decides how a layer is rounded
 
 
 @dataclass(frozen=True)
@@ -80,12 +80,12 @@ def _fuse_if_erased(
         # In float32 the rounding errors depend on the processor and its threads, and replicas would round some weights differently.
         return (up[rows].double() @ down).float()
 
-    parts = split_rows(weight, numbers=PART)
+    parts = split_rows(weight, numbers=CHUNK_VALUES)
     sample = slice(None, None, len(parts))
     some = weight[sample]
     change = change_of(sample)
     nearest = dequantize_weight(*quantize_weight(some + change.to(some.dtype)), torch.float32)
-    is_erased = preserved_fraction(some, change, nearest) < MIN_PRESERVED
+    is_erased = preserved_fraction(some, change, nearest) < MIN_PRESERVED_FRACTION
     if not is_erased or not all(is_on_grid(weight[rows]) for rows in parts):
         return None
     fused = torch.empty(weight.shape, dtype=FP8_DTYPE)

@@ -9,14 +9,14 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-from aiprod_components.architectures.hf.folder import LICENCES, check_weights, read_index, read_json, stem_of, weight_names
-from aiprod_components.architectures.hf.unserved import MODULAR_INDEX, name_modular, names_modular
+from aiprod_components.architectures.hf.folder import LICENCE_FILES, check_weights, read_index, read_json, stem_of, weight_names
+from aiprod_components.architectures.hf.unserved import MODULAR_INDEX, is_modular_index, modular_class_name
 from aiprod_components.errors import CheckpointError
 from aiprod_components.hub.repositories import COMMIT, HubName, find_name, repository_of
 
 INDEX = "model_index.json"
-UNLISTED = ("latent_upsampler", "temporal_latent_upsampler", "transformer_full")  # parts of LTX-2 that its index does not name
-SMALL = (".json", ".model", ".txt", ".jinja")  # extensions of the files that are downloaded at once: configs and tokenizers
+UNLISTED_PARTS = ("latent_upsampler", "temporal_latent_upsampler", "transformer_full")  # parts of LTX-2 that its index does not name
+METADATA_EXTENSIONS = (".json", ".model", ".txt", ".jinja")  # extensions of the files that are downloaded at once: configs and tokenizers
 # The variants of weight files, in order of preference; None means a file name without a variant. BF16 comes first,
 # because the plain files may hold the same weights in FP32.
 VARIANTS = ("bf16", None, "fp16")
@@ -27,16 +27,16 @@ def fetch_index(weights: str) -> Path | None:
 
     Some modular models also have a standard index without parts, which only tells other engines their name.
     """
-    standard = fetch_beside(weights, INDEX)
+    standard = fetch_top_level_file(weights, INDEX)
     is_file = standard is not None and os.path.isfile(standard)  # noqa: PTH113 - Path.is_file raises for a link that cannot be followed
     # Prefer the standard index if it lists parts. One that is not a regular file is returned too, so that reading it
     # reports the error.
     if standard is not None and (not is_file or any(map(_is_part, read_json(standard).values()))):
         return standard
-    return fetch_beside(weights, MODULAR_INDEX) or standard
+    return fetch_top_level_file(weights, MODULAR_INDEX) or standard
 
 
-def fetch_beside(weights: str, file: str) -> Path | None:
+def fetch_top_level_file(weights: str, file: str) -> Path | None:
     """Return a file in a model's top folder, downloading it if needed, or None if there is none. Raises CheckpointError."""
     if (name := find_name(weights)) is None:
         return Path(weights, file) if os.path.lexists(Path(weights, file)) else None
@@ -47,7 +47,7 @@ def is_modular(weights: str) -> bool:
     """Return whether a model is a modular pipeline. An unreadable index gives False; opening the model reports the error."""
     try:
         index = fetch_index(weights)
-        return index is not None and index.is_file() and names_modular(index, read_json(index))
+        return index is not None and index.is_file() and is_modular_index(index, read_json(index))
     except (CheckpointError, OSError):
         return False
 
@@ -66,7 +66,7 @@ def open_folder(weights: str, *, takes_modular: bool = False) -> tuple[Path, Hub
     """Return the folder of a model, with its name if it comes from the hub. Raises CheckpointError."""
     index = fetch_index(weights)
     if index is not None and index.name == MODULAR_INDEX and not takes_modular:
-        pipeline = name_modular(read_json(index))
+        pipeline = modular_class_name(read_json(index))
         raise CheckpointError(f"{weights} is of a {pipeline}, which this family does not serve; give the model a name of its own")
     if (name := find_name(weights)) is None:
         if index is None:
@@ -74,10 +74,12 @@ def open_folder(weights: str, *, takes_modular: bool = False) -> tuple[Path, Hub
         return Path(weights), None
     if index is None:
         raise _other_layout_error(weights, title=name.repository)
-    parts = {*(part for part, kind in read_json(index).items() if _is_part(kind)), *UNLISTED}
-    configs = [file for file in name.sizes if file.partition("/")[0] in parts and file.endswith(SMALL) and ".index." not in file]
+    parts = {*(part for part, kind in read_json(index).items() if _is_part(kind)), *UNLISTED_PARTS}
+    configs = [
+        file for file in name.sizes if file.partition("/")[0] in parts and file.endswith(METADATA_EXTENSIONS) and ".index." not in file
+    ]
     folder = name.fetch(configs)
-    name.fetch_notes((*LICENCES, "README.md"))
+    name.fetch_notes((*LICENCE_FILES, "README.md"))
     return folder, name
 
 

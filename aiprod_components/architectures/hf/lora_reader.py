@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 # Matches the key of a LoRA factor in any common spelling. The group `down` is set for a down factor, and unset for an
 # up factor.
-FACTOR = re.compile(r"\.((?P<down>lora_A|lora_down|down)|lora_B|lora_up|up)(\.default)?\.weight$")
+FACTOR_KEY = re.compile(r"\.((?P<down>lora_A|lora_down|down)|lora_B|lora_up|up)(\.default)?\.weight$")
 
 
 @dataclass(frozen=True)
@@ -113,7 +113,7 @@ def _outline(file: Path) -> "dict[str, Tensor]":
     found = dict[str, Any]()
     for key, stored in TensorFile(file).shapes.items():
         shape = list(stored)
-        if len(shape) > 1 and (factor := FACTOR.search(key)):
+        if len(shape) > 1 and (factor := FACTOR_KEY.search(key)):
             shape[0 if factor["down"] else 1] = 1
         found[key] = torch.ones(shape)
     return found

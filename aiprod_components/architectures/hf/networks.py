@@ -19,8 +19,8 @@ from aiprod_components.errors import CheckpointError
 from aiprod_components.models.text.tokenizer_files import read_tokenizer
 
 # Always PyTorch's own attention: a config could name an implementation that transformers would download and run.
-ATTENTION = "sdpa"
-UNUSED = re.compile(r"\.to_gate_compress\.")  # the gate layers of Video Sparse Attention, which dense attention does not need
+ATTENTION_IMPLEMENTATION = "sdpa"
+UNUSED_GATE_LAYERS = re.compile(r"\.to_gate_compress\.")  # the gate layers of Video Sparse Attention, which dense attention does not need
 # Our error message for each kind of problem that the libraries only list in their loading report.
 LOAD_ERRORS = {
     "missing_keys": "lacks {name}, which would be random numbers",
@@ -49,7 +49,9 @@ def load_network(
     `path`, and the folder of its config and the file's tensors as `given`.
     """
     library, name = kind
-    options: dict[str, Any] = {"attn_implementation": ATTENTION, "trust_remote_code": False} if library == "transformers" else {}
+    options: dict[str, Any] = (
+        {"attn_implementation": ATTENTION_IMPLEMENTATION, "trust_remote_code": False} if library == "transformers" else {}
+    )
     with load_errors(path):
         made = network_class(library, name)
         if given is None:
@@ -102,7 +104,7 @@ def read_tensors(path: Path, names: Collection[str]) -> dict[str, Tensor]:
 def _relevant(reported: Iterable[Any], *, used: str | None) -> list[str]:
     """Return the reported names that results depend on. For other shapes the report holds tuples that begin with the name."""
     names = sorted(each if isinstance(each, str) else each[0] for each in reported)
-    return [name for name in names if (used is None or used in name.split(".")) and not UNUSED.search(name)]
+    return [name for name in names if (used is None or used in name.split(".")) and not UNUSED_GATE_LAYERS.search(name)]
 
 
 @contextmanager

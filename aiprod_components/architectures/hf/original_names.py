@@ -14,7 +14,7 @@ from aiprod_components.lora.layers import Shapes, rename
 
 # The order in which layers are stacked in a joined layer, as name patterns: q, k, v, and then any other ("" matches
 # all).
-JOINED = (r"_q(_proj)?$", r"_k(_proj)?$", r"_v(_proj)?$", "")
+STACKING_ORDER = (r"_q(_proj)?$", r"_k(_proj)?$", r"_v(_proj)?$", "")
 
 
 @dataclass(frozen=True)
@@ -34,7 +34,7 @@ class OriginalNames:
     def layers(self, known: Shapes) -> dict[str, list[str]]:
         """Map each original layer name to the diffusers layers that it stands for. `known` has diffusers' layers by name."""
         found = dict[str, list[str]]()
-        for name in dict.fromkeys(name for end in JOINED for name in known if re.search(end, name)):
+        for name in dict.fromkeys(name for end in STACKING_ORDER for name in known if re.search(end, name)):
             if (own := rename(name, self.replacements)) != name:
                 found.setdefault(own, []).append(name)
         return found

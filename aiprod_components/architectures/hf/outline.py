@@ -8,26 +8,26 @@ from typing import Any
 import torch
 from torch import nn
 
-from aiprod_components.architectures.hf.networks import ATTENTION, network_class
+from aiprod_components.architectures.hf.networks import ATTENTION_IMPLEMENTATION, network_class
 from aiprod_components.architectures.hf.placement import is_encoder
 
 Sizes = Mapping[str, Any]  # a network's constructor arguments
-NOTHING: Sizes = {}
-OF_SLA = {"attention_type", "sla_topk"}  # config keys that TurboWan adds for its sparse attention
-WIDENING = 2  # temporary copies of a weight while it is dequantized from GGUF or rotated INT8
+NO_SIZES: Sizes = {}
+SLA_CONFIG_KEYS = {"attention_type", "sla_topk"}  # config keys that TurboWan adds for its sparse attention
+DEQUANTIZED_COPIES = 2  # temporary copies of a weight while it is dequantized from GGUF or rotated INT8
 
 # Diffusers builds H3's audio VAE with `weight_norm`, which no user can change.
 warnings.filterwarnings("ignore", r"`torch\.nn\.utils\.weight_norm` is deprecated", FutureWarning)
 
 
-def build_network(library: str, kind: str, *, folder: Path | None = None, sizes: Sizes = NOTHING, dtype: torch.dtype) -> nn.Module:
+def build_network(library: str, kind: str, *, folder: Path | None = None, sizes: Sizes = NO_SIZES, dtype: torch.dtype) -> nn.Module:
     """Build a network from the config in `folder`, or without a folder from the constructor arguments `sizes`."""
     network = network_class(library, kind)
     before = torch.get_default_dtype()
     torch.set_default_dtype(dtype)
     try:
         if library == "transformers":
-            kind_of_config, attention = network.config_class, {"attn_implementation": ATTENTION}
+            kind_of_config, attention = network.config_class, {"attn_implementation": ATTENTION_IMPLEMENTATION}
             if folder is None:
                 made = network(kind_of_config(**sizes, **attention))
             else:
@@ -50,7 +50,7 @@ def build_network(library: str, kind: str, *, folder: Path | None = None, sizes:
 def build_from_config(kind: Any, folder: Path) -> Any:
     """Build a diffusers network from its config, without TurboWan's extra keys: the family reads those, and diffusers would warn."""
     config = kind.load_config(folder, local_files_only=True)
-    own = OF_SLA if config.keys() >= OF_SLA else ()
+    own = SLA_CONFIG_KEYS if config.keys() >= SLA_CONFIG_KEYS else ()
     return kind.from_config({key: value for key, value in config.items() if key not in own})
 
 
@@ -63,7 +63,7 @@ def as_quantized(network: Any, size: int | None) -> nn.Module:
         return network
 
     def widen(layer: Any, *_: Any) -> None:
-        layer.weight.new_empty(WIDENING * layer.weight.numel())
+        layer.weight.new_empty(DEQUANTIZED_COPIES * layer.weight.numel())
 
     head = network.get_output_embeddings() if is_encoder(network) else None  # which stays wide
     for layer in network.modules():

@@ -13,7 +13,7 @@ from torch import nn
 from aiprod_components.architectures.hf.options import ComputeOptions
 from aiprod_components.devices.detection import check_float8
 from aiprod_components.errors import UnsupportedOptionError
-from aiprod_components.families.options import CONDITIONING, FLOAT8, GROUP, PRODUCTS
+from aiprod_components.families.options import CONDITIONING_OFFLOAD, FLOAT8, FLOAT8_PRODUCTS, GROUP_OFFLOAD
 from aiprod_components.kernels.float8 import FP8_DIM_MULTIPLE, Float8Linear, WidenedLinear, supports_fp8_matmul
 from aiprod_components.kernels.quantized import QuantizedLinear
 
@@ -24,15 +24,15 @@ def check_device(options: ComputeOptions, device: torch.device) -> None:
     `float8` needs no GPU with FP8 support, since weights are dequantized before use. On a CPU, `float8_products`
     dequantizes too.
     """
-    if options.offload in (GROUP, CONDITIONING) and device.type != "cuda":
+    if options.offload in (GROUP_OFFLOAD, CONDITIONING_OFFLOAD) and device.type != "cuda":
         raise UnsupportedOptionError(
             f"offload: {options.offload} spares a CUDA card, and the device is {device.type}; leave offload out, or give the stage num_gpus"
         )
-    if options.precision == PRODUCTS and device.type == "cuda" and not supports_fp8_matmul(device):
+    if options.precision == FLOAT8_PRODUCTS and device.type == "cuda" and not supports_fp8_matmul(device):
         raise UnsupportedOptionError(
-            f"precision {PRODUCTS} needs a card that multiplies float8 by rows, such as an H100; for this one set precision: {FLOAT8}"
+            f"precision {FLOAT8_PRODUCTS} needs a GPU that multiplies FP8 by rows, such as an H100; for this one set precision: {FLOAT8}"
         )
-    if options.precision in (FLOAT8, PRODUCTS):
+    if options.precision in (FLOAT8, FLOAT8_PRODUCTS):
         check_float8(options.precision, device)
 
 
@@ -40,17 +40,17 @@ def place_transformer(transformer: Any, options: ComputeOptions, *, device: torc
     """Quantize a diffusers transformer and move it to the device, or offload it, as the options say. Raises ConfigError."""
     check_device(options, device)
     if device.type == "mps":
-        _narrow_buffers(transformer)
+        _cast_float64_buffers(transformer)
     # Quantize first: the transformer may not fit into GPU memory in its original precision.
-    narrow_layers(transformer, options.precision)
-    if options.offload == GROUP:
+    quantize_layers(transformer, options.precision)
+    if options.offload == GROUP_OFFLOAD:
         offload_blocks(transformer, device, in_stream=True)
     else:
         transformer.to(device)
     return transformer
 
 
-def _narrow_buffers(transformer: nn.Module) -> None:
+def _cast_float64_buffers(transformer: nn.Module) -> None:
     """Cast FP64 buffers to FP32, since Apple's GPU has no FP64. CogVideoX 2B stores its positions so, and casts them before use."""
     for path, buffer in list(transformer.named_buffers()):
         if buffer.dtype == torch.float64:
@@ -64,20 +64,20 @@ def blocks_of(transformer: nn.Module) -> dict[str, nn.Module]:
     return {f"{name}.{number}": block for name, blocks in lists for number, block in enumerate(blocks)}
 
 
-def narrow_layers(network: nn.Module, precision: str | None) -> None:
+def quantize_layers(network: nn.Module, precision: str | None) -> None:
     """Give a transformer or a text encoder the layers in float8 that a precision has, if any."""
-    for path, kind in layers_to_narrow(network, precision).items():
+    for path, kind in layers_to_quantize(network, precision).items():
         layer: Any = network.get_submodule(path)
         network.set_submodule(path, kind(layer))
 
 
-def layers_to_narrow(network: nn.Module, precision: str | None) -> dict[str, type[Float8Linear]]:
+def layers_to_quantize(network: nn.Module, precision: str | None) -> dict[str, type[Float8Linear]]:
     """Return the paths of the linear layers that a precision has yet to narrow, each with its new class."""
     if _is_quantized(network):
         return {}
-    if precision == PRODUCTS and not is_encoder(network):
+    if precision == FLOAT8_PRODUCTS and not is_encoder(network):
         return dict.fromkeys(_multiplied_layers(network), Float8Linear)
-    if precision in (FLOAT8, PRODUCTS):
+    if precision in (FLOAT8, FLOAT8_PRODUCTS):
         return dict.fromkeys(_widened_layers(network), WidenedLinear)
     return {}
 
@@ -146,8 +146,8 @@ def prepare_encoder(encoder: Any, options: ComputeOptions, *, device: torch.devi
     from diffusers.hooks.group_offloading import apply_group_offloading
 
     check_device(options, device)
-    narrow_layers(encoder, options.precision)
-    if options.offload in (GROUP, CONDITIONING):
+    quantize_layers(encoder, options.precision)
+    if options.offload in (GROUP_OFFLOAD, CONDITIONING_OFFLOAD):
         # Without a CUDA stream: that learns the order of layers from a pass through all of them, and prompts without images skip some.
         apply_group_offloading(encoder, onload_device=device, offload_type="leaf_level")
         return encoder

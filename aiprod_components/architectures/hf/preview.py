@@ -26,9 +26,9 @@ from aiprod_components.kernels.freed_memory import return_freed_memory
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.start_cache import start_cache
 
-IMAGES, SIDE = 8, 128  # the number of noise images, and their side in pixels
-FOR_CHECK = 2  # images held out to validate the fit
-MIN_EXPLAINED = 0.5  # the fraction of their colour variance that the fit must explain
+NOISE_IMAGES, NOISE_IMAGE_SIDE = 8, 128  # the number of noise images, and their side in pixels
+HELD_OUT_IMAGES = 2  # images held out to validate the fit
+MIN_EXPLAINED_VARIANCE = 0.5  # the fraction of their colour variance that the fit must explain
 MAX_FRAMES = 9  # frames in one preview
 MAX_MAP_BYTES = 1 << 15  # size limit of a map, stored as JSON
 
@@ -51,7 +51,7 @@ class ColourMap:
         return to_bytes(rearrange(colours, "t h w c -> 1 c t h w"))[0]
 
 
-def load_colours(family: FolderFamily, fit: Callable[[Any], ColourMap | None]) -> ColourMap | None:
+def load_colour_map(family: FolderFamily, fit: Callable[[Any], ColourMap | None]) -> ColourMap | None:
     """Return the colour map from the on-disk start cache, or else load the family's VAE and `fit` a map.
 
     Return None, which means no previews, if the VAE's weights are not on this node.
@@ -79,9 +79,11 @@ def load_colours(family: FolderFamily, fit: Callable[[Any], ColourMap | None]) -
 
 
 @torch.no_grad()
-def fit_colours(vae: Any, *, side: int = SIDE, scale: Callable[[Tensor], Tensor] = lambda pixels: pixels * 2 - 1) -> ColourMap | None:
+def fit_colour_map(
+    vae: Any, *, side: int = NOISE_IMAGE_SIDE, scale: Callable[[Tensor], Tensor] = lambda pixels: pixels * 2 - 1
+) -> ColourMap | None:
     """Fit the map for a VAE in float32 (None: its latents are no colours). The images need more latents than these have channels."""
-    images = photographic_noise(IMAGES, side)
+    images = photographic_noise(NOISE_IMAGES, side)
     kernel = next(weight for weight in vae.parameters() if weight.ndim > 3)
     is_of_videos, given = kernel.ndim == 5, scale(images.to(kernel.device))
     # One by one, since not every VAE takes several.
@@ -91,9 +93,9 @@ def fit_colours(vae: Any, *, side: int = SIDE, scale: Callable[[Tensor], Tensor]
         return None
     known = _with_one(rearrange(latents, "b c 1 h w -> b h w c" if is_of_videos else "b c h w -> b h w c"))
     colours = reduce(images, "b c 1 (h p) (w q) -> b h w c", "mean", h=known.shape[1], w=known.shape[2])
-    weights = torch.linalg.lstsq(known[FOR_CHECK:].flatten(0, 2), colours[FOR_CHECK:].flatten(0, 2)).solution
-    missed = (known[:FOR_CHECK] @ weights - colours[:FOR_CHECK]).square().mean()
-    return ColourMap(weights) if 1 - missed / colours[:FOR_CHECK].var() >= MIN_EXPLAINED else None
+    weights = torch.linalg.lstsq(known[HELD_OUT_IMAGES:].flatten(0, 2), colours[HELD_OUT_IMAGES:].flatten(0, 2)).solution
+    missed = (known[:HELD_OUT_IMAGES] @ weights - colours[:HELD_OUT_IMAGES]).square().mean()
+    return ColourMap(weights) if 1 - missed / colours[:HELD_OUT_IMAGES].var() >= MIN_EXPLAINED_VARIANCE else None
 
 
 def photographic_noise(count: int, side: int) -> Float[Tensor, "B 3 1 H W"]:

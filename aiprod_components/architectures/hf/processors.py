@@ -22,10 +22,10 @@ from aiprod_components.architectures.hf.options import ATTENTIONS, NATIVE
 from aiprod_components.kernels.graphs import outside_graphs
 
 Rotation = tuple[Tensor, Tensor]  # cosines and sines
-Triple = tuple[Tensor, Tensor, Tensor]  # queries, keys and values, as B x tokens x heads x width
+QKV = tuple[Tensor, Tensor, Tensor]  # queries, keys and values, as B x tokens x heads x width
 
 
-def own_processor(processor: object, name: str, *, device: torch.device, has_graphs: bool = False) -> Callable[..., Any] | None:
+def replacement_processor(processor: object, name: str, *, device: torch.device, has_graphs: bool = False) -> Callable[..., Any] | None:
     """Return our replacement for one of diffusers' processors, using the backend `name`, or None if it needs none."""
     backend = AttentionBackendName(ATTENTIONS[name].name)
     if isinstance(processor, HunyuanVideo15AttnProcessor2_0):
@@ -89,7 +89,7 @@ def _project(x: Float[Tensor, "B S C"], *layers: nn.Module, heads: int) -> list[
     return [rearrange(layer(x), "b s (n d) -> b s n d", n=heads) for layer in layers]
 
 
-def _attend_with_mask(video: Triple, text: Triple, is_word: Bool[Tensor, "B L"], backend: AttentionBackendName) -> Tensor:
+def _attend_with_mask(video: QKV, text: QKV, is_word: Bool[Tensor, "B L"], backend: AttentionBackendName) -> Tensor:
     q, k, v = (torch.cat(parts, dim=1) for parts in zip(video, text, strict=True))
     seen = F.pad(is_word, (video[0].shape[1], 0), value=True)
     return dispatch_attention_fn(q, k, v, attn_mask=rearrange(seen, "b k -> b 1 1 k"), backend=backend)
@@ -97,7 +97,7 @@ def _attend_with_mask(video: Triple, text: Triple, is_word: Bool[Tensor, "B L"],
 
 @torch.compiler.disable  # else each length of a prompt is another shape
 @outside_graphs
-def _attend_without_padding(video: Triple, text: Triple, is_word: Bool[Tensor, "B L"], backend: AttentionBackendName) -> Tensor:
+def _attend_without_padding(video: QKV, text: QKV, is_word: Bool[Tensor, "B L"], backend: AttentionBackendName) -> Tensor:
     """Attend row by row, since each has its own number of keys."""
     rows: list[Tensor] = []
     for row, (q, words) in enumerate(zip(torch.cat([video[0], text[0]], dim=1), is_word, strict=True)):

@@ -13,7 +13,7 @@ from aiprod_components.stages.block_cache import BlockRunner, Streams
 # A route takes the real blocks, and yields the callables that the transformer's loop runs in their place.
 Route = Callable[[Iterator[Any]], Iterator[Any]]
 # The block arguments that hold tokens. As positional arguments, the video's come first and the prompt's second.
-VIDEO, AUDIO, PROMPT = "hidden_states", "audio_hidden_states", "encoder_hidden_states"
+VIDEO_ARGUMENT, AUDIO_ARGUMENT, PROMPT_ARGUMENT = "hidden_states", "audio_hidden_states", "encoder_hidden_states"
 
 
 class RoutedBlocks(nn.ModuleList):
@@ -36,7 +36,7 @@ class RoutedBlocks(nn.ModuleList):
 
 
 @contextmanager
-def intercepted(lists: Sequence[RoutedBlocks], call: Callable[..., Any]) -> Iterator[None]:
+def intercept_blocks(lists: Sequence[RoutedBlocks], call: Callable[..., Any]) -> Iterator[None]:
     """Inside this context, replace each call of these blocks by `call(block, *args, **kwargs)`."""
     with ExitStack() as routes:
         for each in lists:
@@ -44,7 +44,7 @@ def intercepted(lists: Sequence[RoutedBlocks], call: Callable[..., Any]) -> Iter
         yield
 
 
-def running(
+def route_to_runner(
     runner: BlockRunner, lists: Sequence[RoutedBlocks], *, returns: Sequence[str], entering: Callable[[Streams], Streams] = tuple
 ) -> AbstractContextManager[None]:
     """Return a context in which `runner` (see `stages/block_cache.py`) skips these blocks or caches their result.
@@ -54,7 +54,7 @@ def running(
     """
     if runner.is_plain:
         return nullcontext()
-    return intercepted(lists, _BlockCalls(runner, sum(map(len, lists)), returns, entering))
+    return intercept_blocks(lists, _BlockCalls(runner, sum(map(len, lists)), returns, entering))
 
 
 class _BlockCalls:
@@ -65,12 +65,12 @@ class _BlockCalls:
         self._count = count
         self._returns = returns
         self._entering = entering
-        self._streams = [name for name in returns if name != PROMPT]  # no layer after the blocks reads the prompt's tokens
+        self._streams = [name for name in returns if name != PROMPT_ARGUMENT]  # no layer after the blocks reads the prompt's tokens
         self._called = 0
         self._computes = not runner.is_skipped
 
     def __call__(self, block: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
-        tokens = given = dict(zip((VIDEO, PROMPT), args, strict=False)) | kwargs
+        tokens = given = dict(zip((VIDEO_ARGUMENT, PROMPT_ARGUMENT), args, strict=False)) | kwargs
         if self._computes:
             made = block(*args, **kwargs)
             tokens = dict(zip(self._returns, (made,) if isinstance(made, Tensor) else made, strict=True))

@@ -20,7 +20,7 @@ from aiprod_components.kernels.tiles import add_coarse, gather_tiles
 
 Means = Float[Tensor, "B H _ D"]  # the mean of each tile: batch x heads x tiles x head width
 
-SIDE = 4  # a tile's side in tokens, in time, height and width; a tile is one attention block
+TILE_SIDE = 4  # a tile's side in tokens, in time, height and width; a tile is one attention block
 
 
 class Tiles(NamedTuple):
@@ -107,7 +107,7 @@ def _slots_of_video(grid: tuple[int, ...]) -> Int[Tensor, " N"]:
     tile = within = torch.zeros((), dtype=torch.long, device="cpu")
     for length in grid:
         at = torch.arange(length, device="cpu")
-        extent = (length - at // SIDE * SIDE).clamp(max=SIDE)
-        tile = tile[..., None] * math.ceil(length / SIDE) + at // SIDE
-        within = within[..., None] * extent + at % SIDE
+        extent = (length - at // TILE_SIDE * TILE_SIDE).clamp(max=TILE_SIDE)
+        tile = tile[..., None] * math.ceil(length / TILE_SIDE) + at // TILE_SIDE
+        within = within[..., None] * extent + at % TILE_SIDE
     return (tile * KEYS + within).flatten()

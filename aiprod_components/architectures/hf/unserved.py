@@ -7,10 +7,10 @@ from aiprod_components.architectures.hf.folder import Config
 from aiprod_components.errors import CheckpointError
 
 MODULAR_INDEX = "modular_model_index.json"
-BLOCKS = "_blocks_class_name"  # an index key that only modular pipelines have: the class of their steps ("blocks")
+BLOCKS_CLASS_KEY = "_blocks_class_name"  # an index key that only modular pipelines have: the class of their steps ("blocks")
 # Pieces of the error messages.
-ELSEWHERE = "run it on another server behind AIPROD (docs/models/other-engines.md)"
-GUIDE = "(docs/internals/extending.md)"
+OTHER_SERVER_HINT = "run it on another server behind AIPROD (docs/models/other-engines.md)"
+GUIDE_LINK = "(docs/internals/extending.md)"
 MAX_QUOTED = 80  # characters of a class name that an error quotes
 
 
@@ -18,25 +18,26 @@ def unserved_error(file: Path, index: Config, *, served: Iterable[str]) -> Check
     """Return the error for a model_index.json whose pipeline has no row in `diffusers/kinds.py`."""
     name = str(index.get("_class_name"))
     return CheckpointError(
-        f"{file} is of a {name[:MAX_QUOTED]}, which is not served; {ELSEWHERE}, "
-        f"or add its rows to kinds.py and builds.py {GUIDE}; the served pipelines are: {', '.join(served)}"
+        f"{file} is of a {name[:MAX_QUOTED]}, which is not served; {OTHER_SERVER_HINT}, "
+        f"or add its rows to kinds.py and builds.py {GUIDE_LINK}; the served pipelines are: {', '.join(served)}"
     )
 
 
-def names_modular(file: Path, index: Config) -> bool:
+def is_modular_index(file: Path, index: Config) -> bool:
     """Return whether an index describes a modular pipeline, which even a model_index.json may do."""
-    return file.name == MODULAR_INDEX or BLOCKS in index or str(index.get("_class_name")).endswith("ModularPipeline")
+    return file.name == MODULAR_INDEX or BLOCKS_CLASS_KEY in index or str(index.get("_class_name")).endswith("ModularPipeline")
 
 
-def name_modular(index: Config) -> str:
+def modular_class_name(index: Config) -> str:
     """Return a modular pipeline's class name, or that of its blocks if it has no class of its own."""
-    names = [index.get("_class_name"), index.get(BLOCKS)]
+    names = [index.get("_class_name"), index.get(BLOCKS_CLASS_KEY)]
     return next((str(each)[:MAX_QUOTED] for each in names if each and each != "ModularPipeline"), "ModularPipeline")
 
 
 def modular_error(source: Path | str, index: Config, *, served: Iterable[str]) -> CheckpointError:
     """Return the error for a modular pipeline that has no row in `modular/kinds.py`."""
     return CheckpointError(
-        f"{source} is of a {name_modular(index)}, which is not served; name the model's standard folder if `aiprod models` lists one, "
-        f"{ELSEWHERE}, or add its row to modular/kinds.py {GUIDE}; the served modular pipelines are: {', '.join(served)}"
+        f"{source} is of a {modular_class_name(index)}, which is not served; "
+        "name the model's standard folder if `aiprod models` lists one, "
+        f"{OTHER_SERVER_HINT}, or add its row to modular/kinds.py {GUIDE_LINK}; the served modular pipelines are: {', '.join(served)}"
     )

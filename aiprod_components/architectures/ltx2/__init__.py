@@ -8,7 +8,7 @@ from typing import Any
 
 from aiprod_components.architectures.hf.hub_folder import pipeline_class
 from aiprod_components.architectures.ltx2.options import LTX2Options
-from aiprod_components.families.architecture import SAMPLED, Architecture, Lazy, StageCode
+from aiprod_components.families.architecture import OWN_SAMPLER_PIPELINES, Architecture, Lazy, StageCode
 from aiprod_components.families.base import Family
 from aiprod_components.stages import OPTICAL_FLOW, PROMPT_ENHANCER, REWARD
 
@@ -24,7 +24,7 @@ def _fused_lora(family: Any) -> object:
 ARCHITECTURE = Architecture[Family](
     name="ltx2",
     names=("ltx2",),
-    claims=lambda args: "weights" in args and pipeline_class(args["weights"]).startswith("LTX2"),
+    recognizes=lambda args: "weights" in args and pipeline_class(args["weights"]).startswith("LTX2"),
     default_name=lambda weights: "ltx2",
     options=LTX2Options,
     make=Lazy(f"{__name__}.family:make"),
@@ -33,17 +33,19 @@ ARCHITECTURE = Architecture[Family](
         "text_encoder": StageCode(f"{__name__}.text_encoder:LTX2PromptEncoder", ("text_encoder", "connectors")),
         "vae_encoder": StageCode(f"{__name__}.vae_encoder:LTX2VAEEncoder", ("vae",)),
         "audio_encoder": StageCode(f"{__name__}.audio:LTX2AudioEncoder", ("audio_vae",), exists=lambda family: family.makes_audio),
-        "denoiser": StageCode(f"{__name__}.denoiser:LTX2Denoiser", batches=True, shards=True),  # its folder depends on the variant
+        "denoiser": StageCode(f"{__name__}.denoiser:LTX2Denoiser", can_batch=True, can_shard=True),  # its folder depends on the variant
         "reward": REWARD,
         "upsampler": StageCode(f"{__name__}.upsampler:LTX2Upsampler", ("latent_upsampler", "temporal_latent_upsampler")),
-        "refiner": StageCode(f"{__name__}.denoiser:LTX2Refiner", ("transformer",), batches=True, shards=True, form=_fused_lora),
+        "refiner": StageCode(
+            f"{__name__}.denoiser:LTX2Refiner", ("transformer",), can_batch=True, can_shard=True, modification=_fused_lora
+        ),
         "audio_decoder": StageCode(
             f"{__name__}.audio:LTX2AudioDecoder", ("audio_vae", "vocoder"), exists=lambda family: family.makes_audio
         ),
-        "vae_decoder": StageCode(f"{__name__}.vae_decoder:LTX2VAEDecoder", ("vae",), shards=True),
+        "vae_decoder": StageCode(f"{__name__}.vae_decoder:LTX2VAEDecoder", ("vae",), can_shard=True),
         "optical_flow": OPTICAL_FLOW,
     },
-    pipelines=SAMPLED,
+    pipelines=OWN_SAMPLER_PIPELINES,
     preloads=("diffusers.pipelines.ltx2.pipeline_ltx2",),
     # Builds a family for planning, where the model's folder is not on this machine.
     without_weights=Lazy(f"{__name__}.family:guess_family"),

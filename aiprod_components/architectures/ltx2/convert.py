@@ -20,7 +20,7 @@ from safetensors import safe_open
 from torch import Tensor
 
 from aiprod_components.architectures.hf.family import is_installed
-from aiprod_components.architectures.hf.folder import LICENCES, check_tokenizer, check_weights, read_json, read_shapes, weight_files
+from aiprod_components.architectures.hf.folder import LICENCE_FILES, check_tokenizer, check_weights, read_json, read_shapes, weight_files
 from aiprod_components.architectures.ltx2.folder import CLASSES, OPTIONAL_PARTS, PARTS, check_folder, detect_version
 from aiprod_components.architectures.ltx2.options import VARIANTS
 from aiprod_components.errors import CheckpointError, InvalidRequestError
@@ -29,29 +29,31 @@ from aiprod_components.files.file_changes import FileSnapshot
 from aiprod_components.files.user_files import replacing
 
 # The parts that diffusers can translate, each with its class and its key prefix in a single file.
-TRANSLATED = {
+TRANSLATED_PARTS = {
     "transformer": ("LTX2VideoTransformer3DModel", "model.diffusion_model."),
     "vae": ("AutoencoderKLLTX2Video", "vae."),
     "audio_vae": ("AutoencoderKLLTX2Audio", "audio_vae."),
 }
 # The parts that it cannot translate, each with a pattern for its keys in a single file. These are only compared with `base`.
-COMPARED = {"connectors": re.compile(r"(video|audio)_embeddings_connector\."), "vocoder": re.compile(r"^vocoder\.")}
+COMPARED_PARTS = {"connectors": re.compile(r"(video|audio)_embeddings_connector\."), "vocoder": re.compile(r"^vocoder\.")}
 # Other files of a folder, copied where they exist.
-OTHER_FILES = ("model_index.json", "README.md", *LICENCES)
+OTHER_FILES = ("model_index.json", "README.md", *LICENCE_FILES)
 
 # What to write into the scheduler's config for each variant: "dev" is the guided model, and "distilled" the few-step
 # one. A folder's variant is later detected from these values.
-SCHEDULERS: dict[str, dict[str, Any]] = {
+SCHEDULER_CONFIGS: dict[str, dict[str, Any]] = {
     "dev": {"use_dynamic_shifting": True, "shift_terminal": 0.1},
     "distilled": {"use_dynamic_shifting": False, "shift_terminal": None},
 }
-SCRIPT = "scripts/convert_ltx2_to_diffusers.py of huggingface/diffusers"  # what errors suggest for later versions
+DIFFUSERS_SCRIPT = "scripts/convert_ltx2_to_diffusers.py of huggingface/diffusers"  # what errors suggest for later versions
 
-Watch = Callable[[str, int, int], None]
+ReportProgress = Callable[[str, int, int], None]
 """Called with the current part, the bytes done, and all bytes."""
 
 
-def convert_file(source: Path, folder: Path, *, base: Path | None, variant: str | None, version: str | None, watch: Watch) -> list[str]:
+def convert_file(
+    source: Path, folder: Path, *, base: Path | None, variant: str | None, version: str | None, watch: ReportProgress
+) -> list[str]:
     """Convert a file, and return the lines to show the user. If `version` is given, the file must match it. Raises as `convert` does."""
     chosen, found = variant or _variant_in(source.stem), version_of_names(list(read_shapes(source)))
     if None not in (version, found) and version != found:
@@ -71,7 +73,7 @@ def _variant_in(name: str) -> str:
     return said[0]
 
 
-def convert(source: Path, folder: Path, *, base: Path | None, variant: str, watch: Watch) -> None:
+def convert(source: Path, folder: Path, *, base: Path | None, variant: str, watch: ReportProgress) -> None:
     """Write `folder` completely or not at all; weights keep their precision.
 
     Raises InvalidRequestError for arguments that can be corrected, CheckpointError for files that cannot be converted.
@@ -87,12 +89,14 @@ def convert(source: Path, folder: Path, *, base: Path | None, variant: str, watc
         raise InvalidRequestError(f"{folder} is inside of {base}, which it is made from; name a folder outside of it", field="folder")
     names = list(read_shapes(source))
     check_version(source, names)
-    translated = {part: own for part, (_, prefix) in TRANSLATED.items() if (own := [name for name in names if name.startswith(prefix)])}
+    translated = {
+        part: own for part, (_, prefix) in TRANSLATED_PARTS.items() if (own := [name for name in names if name.startswith(prefix)])
+    }
     base = _check_base(base, source=source, taken=[name for name in PARTS if name not in translated])
     sizes = {part: _size(base / part) for part in (*PARTS, "loras") if part not in translated} | _sizes(source, translated)
     if (free := shutil.disk_usage(folder.absolute().parent).free) < (needed := sum(sizes.values())):
         raise InvalidRequestError(f"{folder} needs {needed / 1e9:.1f} GB, and {free / 1e9:.1f} GB are free; make room", field="folder")
-    for part, pattern in COMPARED.items():
+    for part, pattern in COMPARED_PARTS.items():
         _check_same(source, [name for name in names if pattern.search(name)], folder=base / part)
 
     seen = FileSnapshot([source, *(file for part in PARTS for file in (base / part).glob("*.safetensors"))])
@@ -111,7 +115,7 @@ def convert(source: Path, folder: Path, *, base: Path | None, variant: str, watc
             if (base / name).is_file():
                 shutil.copyfile(base / name, made / name)
         scheduler = made / "scheduler" / "scheduler_config.json"
-        scheduler.write_text(json.dumps(read_json(scheduler) | SCHEDULERS[variant], indent=2) + "\n", encoding="utf-8")
+        scheduler.write_text(json.dumps(read_json(scheduler) | SCHEDULER_CONFIGS[variant], indent=2) + "\n", encoding="utf-8")
         seen.check()
         check_folder(made)
         _check_free(folder)  # somebody may have made it meanwhile
@@ -131,7 +135,7 @@ def _copy(part: Path, made: Path) -> None:
 
 def version_of_names(names: list[str]) -> str | None:
     """Tell LTX-2's version by the names in a single file (None: it holds no transformer of LTX-2)."""
-    _, prefix = TRANSLATED["transformer"]
+    _, prefix = TRANSLATED_PARTS["transformer"]
     transformer = {name.removeprefix(prefix) for name in names if name.startswith(prefix)}
     if not any(name.startswith("av_ca_") for name in transformer):
         return None
@@ -147,8 +151,8 @@ def check_version(source: Path, names: list[str]) -> None:
         raise CheckpointError(f"{source} holds no transformer of LTX-2 under its original names; name a whole checkpoint of LTX-2 2.0")
     if version != "2.0":
         raise CheckpointError(
-            f"{source} is of LTX-2 {version}, and the diffusers package translates the names of 2.0 alone; convert it with {SCRIPT} "
-            f"(--version {version}), or fetch the diffusers folder of {version}"
+            f"{source} is of LTX-2 {version}, and the diffusers package translates the names of 2.0 alone; "
+            f"convert it with {DIFFUSERS_SCRIPT} (--version {version}), or fetch the diffusers folder of {version}"
         )
 
 
@@ -168,7 +172,7 @@ def _check_base(base: Path | None, *, source: Path, taken: list[str]) -> Path:
             check_weights(base / name)
     read_json(base / "scheduler" / "scheduler_config.json")
     check_tokenizer(base / "tokenizer")
-    for name in TRANSLATED:
+    for name in TRANSLATED_PARTS:
         read_json(base / name / "config.json")
     return base
 
@@ -177,7 +181,9 @@ def _check_same(source: Path, names: list[str], *, folder: Path) -> None:
     """Raise CheckpointError unless the folder holds all these tensors of the file, under whatever names."""
     there = {_digest(tensor) for file in weight_files(folder) for _, tensor in _read(file)} if names else set[bytes]()
     if other := next((name for name, tensor in _read(source, names) if _digest(tensor) not in there), None):
-        raise CheckpointError(f"{folder} is of another checkpoint than {source}, whose {other} it has not; convert the file with {SCRIPT}")
+        raise CheckpointError(
+            f"{folder} is of another checkpoint than {source}, whose {other} it has not; convert the file with {DIFFUSERS_SCRIPT}"
+        )
 
 
 def _digest(tensor: Tensor) -> bytes:
@@ -195,7 +201,7 @@ def _read(file: Path, names: list[str] | None = None) -> Iterator[tuple[str, Ten
 
 def _translate(source: Path, names: list[str], *, part: str, base: Path, made: Path) -> None:
     """Write the folder of a part. Raises CheckpointError unless the file holds exactly the weights that the part's config describes."""
-    kind, _ = TRANSLATED[part]
+    kind, _ = TRANSLATED_PARTS[part]
     config = read_json(base / part / "config.json")
     with torch.device("meta"):
         network = getattr(import_module("diffusers"), kind).from_config(config)

@@ -11,7 +11,7 @@ import torch
 from jaxtyping import UInt8
 from torch import Tensor
 
-from aiprod_components.architectures.hf.preview import fit_colours, load_colours
+from aiprod_components.architectures.hf.preview import fit_colour_map, load_colour_map
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.latents import Normalization, audio_grid_of, grid_of
 from aiprod_components.architectures.ltx2.network import JointNetwork
@@ -75,7 +75,7 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
         self._tiny = load_tiny_decoder(family, device=device)
         self._colours = None
         if self._tiny is None:  # do this before the transformer takes the GPU memory
-            self._colours = load_colours(family, lambda vae: fit_colours(vae.to(device, torch.float32), side=PREVIEW_SIDE))
+            self._colours = load_colour_map(family, lambda vae: fit_colour_map(vae.to(device, torch.float32), side=PREVIEW_SIDE))
         self._placeholders = 1 if ranks is None else ranks.count  # dummy video tokens for audio-only requests; each rank needs one
         self._network: JointNetwork = self._build_on_ranks(
             partial(_SteppingNetwork, family, transformer, fused=fused), ranks, device=device
@@ -111,7 +111,7 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
     def kind(self, state: JointState) -> Hashable:
         loras = state.loras if self._family.options.compile else ()  # each set of rows would compile the blocks anew
         lengths = state.positions.shape, state.sound.x.shape
-        return state.video, *lengths, state.is_audio_alone, state.pinned is None, state.pinned_audio is None, loras
+        return state.video, *lengths, state.is_audio_only, state.pinned is None, state.pinned_audio is None, loras
 
     @torch.inference_mode()
     def step(self, states: Sequence[JointState]) -> list[JointState]:
@@ -125,18 +125,18 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
     @torch.inference_mode()
     def finish(self, state: JointState) -> Latents | AudioLatents:
         """Return the latents. Raises NumericalError when numbers overflowed, which would show as a black video."""
-        wanted = (state.sound,) if state.is_audio_alone else (state.pictures, state.sound)
+        wanted = (state.sound,) if state.is_audio_only else (state.pictures, state.sound)
         if not all(stream.x.isfinite().all() for stream in wanted):
             raise NumericalError("the latents are not finite after the last step; lower guidance_scale or the scales of loras")
         audio = audio_grid_of(self._normalization.denormalize(state.sound.x.cpu()), channels=AUDIO_CHANNELS)
-        if state.is_audio_alone:
+        if state.is_audio_only:
             return AudioLatents(audio)
         _, *shape = self._family.grid.shape_of(state.video)
         return Latents(grid_of(state.pictures.x, shape=(shape[0], shape[1], shape[2])).cpu(), audio, state.noise_state)
 
     def predict_result(self, before: JointState, after: JointState) -> Latents | AudioLatents:
-        assert after.heading is not None, "a step was taken"
-        return self.finish(replace(after, pictures=Stream(after.heading)))
+        assert after.predicted_clean is not None, "a step was taken"
+        return self.finish(replace(after, pictures=Stream(after.predicted_clean)))
 
     def save_checkpoint(self, state: JointState) -> TensorTree:
         """Return a sampler checkpoint. It holds the block cache's inputs, not its results, which can take gigabytes."""
@@ -159,10 +159,10 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
     @torch.inference_mode()
     def preview(self, before: JointState, after: JointState) -> UInt8[Tensor, "T h w 3"] | None:
         """Return small frames of the latents that the step heads for: the tiny decoder's, or else a pixel for each."""
-        if after.is_audio_alone or after.heading is None:
+        if after.is_audio_only or after.predicted_clean is None:
             return None
         _, frames, height, width = self._family.grid.shape_of(after.video)
-        latents = grid_of(after.heading, shape=(frames, height, width))
+        latents = grid_of(after.predicted_clean, shape=(frames, height, width))
         if self._tiny is not None:
             return self._tiny.preview(latents)
         return None if self._colours is None else self._colours.frames(latents)

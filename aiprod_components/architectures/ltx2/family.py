@@ -16,9 +16,9 @@ from aiprod_components.architectures.hf.folder import (
 from aiprod_components.architectures.hf.hub_folder import open_folder, open_part
 from aiprod_components.architectures.ltx2 import ARCHITECTURE
 from aiprod_components.architectures.ltx2.folder import (
-    BLOCKS,
-    FULL,
-    TEMPORAL,
+    DEFAULT_BLOCK_COUNT,
+    GUIDED_TRANSFORMER_FOLDER,
+    TEMPORAL_UPSAMPLER_FOLDER,
     VERSIONS,
     Version,
     check_folder,
@@ -55,17 +55,22 @@ DRAFT_SHIFT = 2.05  # the flow shift of stage 1 for the guided (not distilled) m
 MAX_TOKENS = 1024  # every prompt is padded or cut to this length
 AUDIO_RATE = 25.0  # audio latents per second
 # The connectors turn the text encoder's states into embeddings. This is their fraction of that stage's weights.
-CONNECTORS = 0.21
-CONNECTORS_20 = 0.11  # the same for version 2.0
-BLOCKS_ON_GPU = 0.065  # fraction of an offloaded transformer on the GPU: two blocks, and the layers outside the blocks
+CONNECTOR_FRACTION = 0.21
+CONNECTOR_FRACTION_2_0 = 0.11  # the same for version 2.0
+OFFLOADED_GPU_FRACTION = 0.065  # fraction of an offloaded transformer on the GPU: two blocks, and the layers outside the blocks
 
-USED_HALF = "language_model"  # the only submodule of the text encoder that is used; the others read images and audio
+USED_SUBMODULE = "language_model"  # the only submodule of the text encoder that is used; the others read images and audio
 
-DISTILLED = "distilled"  # the name of the LoRA that makes a guided transformer refine in a few steps
-UPSAMPLER = "latent_upsampler"  # the folder of the spatial upsampler
+DISTILLED_LORA_NAME = "distilled"  # the name of the LoRA that makes a guided transformer refine in a few steps
+UPSAMPLER_FOLDER = "latent_upsampler"  # the folder of the spatial upsampler
 DEFAULT_VERSION = "2.3"  # assumed for a folder that is not on this machine, unless its name says otherwise
 # The folder of each network, by the name that pipelines use for it.
-COMPONENT_FOLDERS = {"denoiser": "transformer", "refiner": "transformer", "upsampler": UPSAMPLER, "temporal_upsampler": TEMPORAL}
+COMPONENT_FOLDERS = {
+    "denoiser": "transformer",
+    "refiner": "transformer",
+    "upsampler": UPSAMPLER_FOLDER,
+    "temporal_upsampler": TEMPORAL_UPSAMPLER_FOLDER,
+}
 # Regex replacements that turn a layer's name in diffusers into its original name. LoRAs use either.
 LTX2_NAMES = {
     r"^(audio_)?proj_in": r"\1patchify_proj",
@@ -83,7 +88,7 @@ class LTX2Family(FolderFamily):
     """An LTX-2 model, loaded from the diffusers folder `weights`."""
 
     architecture = ARCHITECTURE
-    encodes_alone: ClassVar[bool] = True
+    encodes_prompts_separately: ClassVar[bool] = True
     antialiases_keyframes: ClassVar[bool] = False
 
     options: LTX2Options
@@ -97,27 +102,27 @@ class LTX2Family(FolderFamily):
         return self.options.dtype
 
     @property
-    def absent_fields(self) -> Mapping[str, str]:
+    def unsupported_fields(self) -> Mapping[str, str]:
         return {"modality_direction": "compiled blocks skip both directions or none; leave it out"} if self.options.compile else {}
 
     @property
-    def tiny_latents(self) -> TinyLatents:
+    def tiny_decoder_format(self) -> TinyLatents:
         return TinyLatents(self.grid, "taeltx_2" if self.version.name == "2.0" else "taeltx2_3")  # 2.5 has the latents of 2.3
 
     @property
     def transformer(self) -> str:
         """The folder of stage 1's transformer."""
-        return FULL if (self.folder / FULL).is_dir() and not self.is_distilled else "transformer"
+        return GUIDED_TRANSFORMER_FOLDER if (self.folder / GUIDED_TRANSFORMER_FOLDER).is_dir() and not self.is_distilled else "transformer"
 
     @property
     def refines_by_lora(self) -> bool:
         """Whether the refiner's transformer is a guided one, which refines in a few steps only with the distilled LoRA."""
-        return not self.is_distilled and self.transformer != FULL
+        return not self.is_distilled and self.transformer != GUIDED_TRANSFORMER_FOLDER
 
     @property
     def refiner_lora(self) -> LoraFile | None:
         """The LoRA that is fused into the refiner's transformer (None: it needs none)."""
-        return self.lora(DISTILLED) if self.refines_by_lora else None
+        return self.lora(DISTILLED_LORA_NAME) if self.refines_by_lora else None
 
     @cached_property
     def text_window(self) -> tuple[str, int] | None:
@@ -130,8 +135,8 @@ class LTX2Family(FolderFamily):
         missing: dict[str, str] = {}
         if not self.has("upsampler"):
             way_out = f"set the family's arg upsampler to {self.version.upsampler}"
-            missing["upsampler"] = f"the folder {UPSAMPLER}, which this checkpoint lacks; {way_out}"
-        if self.refines_by_lora and DISTILLED not in self.lora_files:
+            missing["upsampler"] = f"the folder {UPSAMPLER_FOLDER}, which this checkpoint lacks; {way_out}"
+        if self.refines_by_lora and DISTILLED_LORA_NAME not in self.lora_files:
             way_out = f"set the family's arg distilled_lora to {self.version.distilled_lora}"
             missing["refiner"] = f"the distilled LoRA, which this checkpoint lacks; {way_out}"
         return missing
@@ -149,11 +154,11 @@ class LTX2Family(FolderFamily):
 
     @property
     def lora_files(self) -> dict[str, Path]:
-        return ({} if self.distilled_lora is None else {DISTILLED: self.distilled_lora}) | super().lora_files
+        return ({} if self.distilled_lora is None else {DISTILLED_LORA_NAME: self.distilled_lora}) | super().lora_files
 
     def _describe_lora(self, file: Path) -> LoraFile:
         lora = super()._describe_lora(file)
-        return replace(lora, name=DISTILLED, stages=("denoiser",)) if file == self.distilled_lora else lora
+        return replace(lora, name=DISTILLED_LORA_NAME, stages=("denoiser",)) if file == self.distilled_lora else lora
 
     @property
     def loras(self) -> dict[str, LoraFile]:
@@ -168,16 +173,16 @@ class LTX2Family(FolderFamily):
 
     @property
     def _fused_file(self) -> Path | None:
-        return self.lora_files.get(DISTILLED) if self.refines_by_lora else None
+        return self.lora_files.get(DISTILLED_LORA_NAME) if self.refines_by_lora else None
 
     def hashed_files(self) -> list[Path]:
         file = self._fused_file
-        return super().hashed_files() + ([] if file is None or file in self.named else [file])
+        return super().hashed_files() + ([] if file is None or file in self.hub_names else [file])
 
     @cached_property
     def fingerprint(self) -> str:
         file = self._fused_file
-        fused = file and str(self.named.get(file) or digest_of_file(file))
+        fused = file and str(self.hub_names.get(file) or digest_of_file(file))
         return self.fingerprint_with({"name": self.name, "version": self.version.name, "is_distilled": self.is_distilled, "fused": fused})
 
     def networks_of(self, stage: str) -> tuple[str, ...]:
@@ -190,7 +195,7 @@ class LTX2Family(FolderFamily):
 
     def load(self, name: str, *, used: str | None = None, conversion: "Conversion | None" = None) -> "nn.Module":
         """Load the network in the folder `name` for inference. Raises CheckpointError naming the file and the way out."""
-        return super().load(name, used=USED_HALF if name == "text_encoder" else used, conversion=conversion)
+        return super().load(name, used=USED_SUBMODULE if name == "text_encoder" else used, conversion=conversion)
 
     def class_of(self, name: str) -> tuple[str, str]:
         return class_of(self.folder, name)
@@ -202,8 +207,8 @@ class LTX2Family(FolderFamily):
 
     def single_file(self, name: str) -> str | None:
         """The arg `transformer` is stage 1's, which is the refiner's too unless the folder has two."""
-        if name in ("transformer", FULL):
-            return self.options.transformer if name == self.transformer and name not in self.replaced else None
+        if name in ("transformer", GUIDED_TRANSFORMER_FOLDER):
+            return self.options.transformer if name == self.transformer and name not in self.replaced_folders else None
         return super().single_file(name)
 
     @property
@@ -215,8 +220,8 @@ class LTX2Family(FolderFamily):
     @property
     def offload_fractions(self) -> Mapping[str, float]:
         """Count the text encoder's connectors whole, since they stay on the GPU."""
-        connectors = CONNECTORS_20 if self.version.name == "2.0" else CONNECTORS
-        return {"text_encoder": connectors, "denoiser": BLOCKS_ON_GPU, "refiner": BLOCKS_ON_GPU}
+        connectors = CONNECTOR_FRACTION_2_0 if self.version.name == "2.0" else CONNECTOR_FRACTION
+        return {"text_encoder": connectors, "denoiser": OFFLOADED_GPU_FRACTION, "refiner": OFFLOADED_GPU_FRACTION}
 
     def tokenizer(self) -> Any:
         """Load the tokenizer. Raises CheckpointError when it is missing or damaged."""
@@ -255,8 +260,10 @@ def make(name: str, weights: str | None, options: LTX2Options) -> Family:
 def _with_upsampler(family: LTX2Family, weights: str | None) -> LTX2Family:
     if weights is None:
         return family
-    folder, name = open_part(weights, UPSAMPLER)
-    return replace(family, replaced={UPSAMPLER: folder}, named={**family.named, **({} if name is None else {folder: name})})
+    folder, name = open_part(weights, UPSAMPLER_FOLDER)
+    return replace(
+        family, replaced_folders={UPSAMPLER_FOLDER: folder}, hub_names={**family.hub_names, **({} if name is None else {folder: name})}
+    )
 
 
 def _with_distilled_lora(family: LTX2Family, file: str | None) -> LTX2Family:
@@ -266,22 +273,24 @@ def _with_distilled_lora(family: LTX2Family, file: str | None) -> LTX2Family:
     if not file.partition("@")[0].endswith(".safetensors") or not (Path(file).is_file() if name is None else "" in name.sizes):
         raise CheckpointError(f"distilled_lora {file} is no .safetensors file; name one, here or as ORG/NAME/FILE")
     named = {} if name is None else fetch_headers(name)[1]
-    return replace(family, distilled_lora=next(iter(named), Path(file)), named={**family.named, **named})
+    return replace(family, distilled_lora=next(iter(named), Path(file)), hub_names={**family.hub_names, **named})
 
 
 def ltx2_without_weights(version: str, variant: str) -> Family:
     """Describe LTX-2 without a folder, so that requests can be planned and their cost estimated, but not run."""
-    return _describe(Path("absent"), VERSIONS[version], variant, blocks=BLOCKS, options=LTX2Options())
+    return _describe(Path("absent"), VERSIONS[version], variant, blocks=DEFAULT_BLOCK_COUNT, options=LTX2Options())
 
 
 def guess_family(hint: str, options: Mapping[str, Any]) -> Family:
     """Describe the version and the variant that a text names, such as the name of a folder."""
     named = re.search("|".join(map(re.escape, VERSIONS)), hint)
-    return ltx2_without_weights(named[0] if named else DEFAULT_VERSION, options.get("variant") or VARIANTS[DISTILLED in hint.lower()])
+    return ltx2_without_weights(
+        named[0] if named else DEFAULT_VERSION, options.get("variant") or VARIANTS[DISTILLED_LORA_NAME in hint.lower()]
+    )
 
 
 def _describe(folder: Path, version: Version, variant: str, *, blocks: int, options: LTX2Options) -> LTX2Family:
-    guidance = _guidance(version, blocks=blocks, is_distilled=variant == DISTILLED)
+    guidance = _guidance(version, blocks=blocks, is_distilled=variant == DISTILLED_LORA_NAME)
     return LTX2Family(
         name="ltx2",
         title=f"LTX-2 {version.name}, {variant}, {options.precision}",
@@ -307,7 +316,7 @@ def _describe(folder: Path, version: Version, variant: str, *, blocks: int, opti
         frame_rates=(24.0, 25.0, 30.0, 60.0),
         refined=VideoShape(num_frames=121, height=1024, width=1536, frame_rate=24.0),
         weights=folder,
-        is_distilled=variant == DISTILLED,
+        is_distilled=variant == DISTILLED_LORA_NAME,
         version=version,
         options=replace(options, variant=None),  # `is_distilled` says it, whether the args or the folder did
     )

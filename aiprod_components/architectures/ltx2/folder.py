@@ -15,11 +15,11 @@ from aiprod_components.architectures.hf.folder import GGUF, Config, check_tokeni
 from aiprod_components.errors import CheckpointError, repair_hint
 from aiprod_components.hub.catalogue import DISTILLED_20, DISTILLED_23, UPSAMPLER_23
 
-FULL = "transformer_full"  # the subfolder of the guided transformer, if `transformer` holds the distilled one
-TEMPORAL = "temporal_latent_upsampler"  # the subfolder of the frame-rate upsampler, published with 2.5
+GUIDED_TRANSFORMER_FOLDER = "transformer_full"  # the subfolder of the guided transformer, if `transformer` holds the distilled one
+TEMPORAL_UPSAMPLER_FOLDER = "temporal_latent_upsampler"  # the subfolder of the frame-rate upsampler, published with 2.5
 
-BLOCKS = 48  # the number of transformer blocks, if the config does not state it
-BLOCK = re.compile(r"transformer_blocks\.(\d+)\.")  # the prefix of a block's weight names
+DEFAULT_BLOCK_COUNT = 48  # the number of transformer blocks, if the config does not state it
+BLOCK_PREFIX = re.compile(r"transformer_blocks\.(\d+)\.")  # the prefix of a block's weight names
 
 # The classes that can load each part, each with its library as in model_index.json.
 CLASSES: dict[str, tuple[tuple[str, str], ...]] = {
@@ -34,7 +34,7 @@ CLASSES: dict[str, tuple[tuple[str, str], ...]] = {
 PARTS = ("scheduler", "tokenizer", *CLASSES)
 OPTIONAL_PARTS = ("latent_upsampler",)  # LTX-2.3 is published without it
 # The extra files that two-stage pipelines need, each with a note on when it is needed.
-REFINING = {"latent_upsampler": "", "loras/distilled.safetensors": " (for a guided checkpoint)"}
+REFINING_FILES = {"latent_upsampler": "", "loras/distilled.safetensors": " (for a guided checkpoint)"}
 
 
 @dataclass(frozen=True)
@@ -116,11 +116,11 @@ def check_folder(folder: Path, *, is_deferred: Callable[[str], bool] = lambda pa
     if not str(kind := index.get("_class_name")).startswith("LTX2"):
         raise CheckpointError(f"{folder / 'model_index.json'} is of a {kind}, not of LTX-2; name a folder of LTX-2 2.0, 2.3 or 2.5")
     errors: list[str] = []
-    there = [part for part in (*PARTS, FULL, TEMPORAL) if (folder / part).is_dir()]
+    there = [part for part in (*PARTS, GUIDED_TRANSFORMER_FOLDER, TEMPORAL_UPSAMPLER_FOLDER) if (folder / part).is_dir()]
     if missing := [part for part in PARTS if part not in (*there, *OPTIONAL_PARTS)]:
         what = f"folder {missing[0]}; fetch that part" if len(missing) == 1 else f"folders {', '.join(missing)}; fetch those parts"
         errors.append(f"{folder} has no {what} of the checkpoint as well")
-        if extras := [f"{name}{when}" for name, when in REFINING.items() if not (folder / name).exists()]:
+        if extras := [f"{name}{when}" for name, when in REFINING_FILES.items() if not (folder / name).exists()]:
             errors.append(f"pipelines that refine also need {' and '.join(extras)}")
     for part in there:
         try:
@@ -142,13 +142,13 @@ def _check_part(folder: Path, part: str, *, has_weights: bool) -> None:
         if not has_weights:
             return
         names = check_weights(folder / part)
-        if part in ("transformer", FULL):
+        if part in ("transformer", GUIDED_TRANSFORMER_FOLDER):
             _check_blocks(folder / part, names)
 
 
 def class_of(folder: Path, part: str) -> tuple[str, str]:
     """Return the library and class that model_index.json names for a part. Raises CheckpointError when it is not LTX-2's."""
-    part = {FULL: "transformer", TEMPORAL: "latent_upsampler"}.get(part, part)
+    part = {GUIDED_TRANSFORMER_FOLDER: "transformer", TEMPORAL_UPSAMPLER_FOLDER: "latent_upsampler"}.get(part, part)
     known = CLASSES[part]
     if part == "latent_upsampler":  # the index names what the text-to-video pipeline uses, which has no upsampler
         return known[0]
@@ -180,17 +180,19 @@ def detect_variant(folder: Path) -> str:
 
 def choose_transformer(folder: Path, variant: str) -> Path:
     """Return the folder of stage 1's transformer. Raises CheckpointError when the checkpoint lacks that of this variant."""
-    if variant == "distilled" or (folder / FULL).is_dir():
-        return folder / ("transformer" if variant == "distilled" else FULL)
+    if variant == "distilled" or (folder / GUIDED_TRANSFORMER_FOLDER).is_dir():
+        return folder / ("transformer" if variant == "distilled" else GUIDED_TRANSFORMER_FOLDER)
     if detect_variant(folder) == "distilled":
-        raise CheckpointError(f"{folder} has the distilled transformer only: fetch {FULL} as well, or leave out variant: dev")
+        raise CheckpointError(
+            f"{folder} has the distilled transformer only: fetch {GUIDED_TRANSFORMER_FOLDER} as well, or leave out variant: dev"
+        )
     return folder / "transformer"
 
 
 def variant_warning(folder: Path, variant: str) -> str | None:
     """Return a warning when a guided checkpoint is served as distilled. That is allowed: a LoRA may have been fused into it."""
     # Beside `transformer_full`, `transformer` is the distilled one, whatever the scheduler says.
-    if variant == detect_variant(folder) or variant != "distilled" or (folder / FULL).is_dir():
+    if variant == detect_variant(folder) or variant != "distilled" or (folder / GUIDED_TRANSFORMER_FOLDER).is_dir():
         return None
     return (
         f"{folder / 'scheduler' / 'scheduler_config.json'} says that the checkpoint is guided (use_dynamic_shifting); it is served as "
@@ -204,7 +206,7 @@ def skippable_blocks(transformer: Path) -> int:
 
 
 def _check_blocks(transformer: Path, names: Collection[str]) -> None:
-    held = 1 + max((int(found[1]) for name in names if (found := BLOCK.match(name))), default=-1)
+    held = 1 + max((int(found[1]) for name in names if (found := BLOCK_PREFIX.match(name))), default=-1)
     if (configured := _num_blocks(transformer)) != held:
         raise CheckpointError(
             f"{transformer / 'config.json'} says that there are {configured} blocks (num_layers), and its weights have {held}; "
@@ -215,15 +217,15 @@ def _check_blocks(transformer: Path, names: Collection[str]) -> None:
 def _num_blocks(transformer: Path) -> int:
     file = transformer / "config.json"
     configured = value_of(read_json(file), "num_layers", kind=int, file=file)
-    return BLOCKS if configured is None else configured
+    return DEFAULT_BLOCK_COUNT if configured is None else configured
 
 
 def _check_parts_match(folder: Path) -> None:
     """Raise CheckpointError when two parts are of different versions, or one's output does not fit the other's input."""
     version = detect_version(folder / "transformer")
     configs = {part: read_json(folder / part / "config.json") for part in ("transformer", *PART_VERSIONS)}
-    if (folder / FULL).is_dir() and (full := detect_version(folder / FULL)) != version:
-        raise _mismatch(folder, "transformer", version.name, FULL, full.name)
+    if (folder / GUIDED_TRANSFORMER_FOLDER).is_dir() and (full := detect_version(folder / GUIDED_TRANSFORMER_FOLDER)) != version:
+        raise _mismatch(folder, "transformer", version.name, GUIDED_TRANSFORMER_FOLDER, full.name)
     value_of(configs["vae"], "decoder_block_out_channels", kind=list, file=folder / "vae" / "config.json")
     for part, versions in PART_VERSIONS.items():
         if version.name not in (possible := versions(configs[part])):

@@ -47,7 +47,7 @@ def _open_fusion(family: LTX2Family, name: str, device: torch.device) -> Fusion 
             return build_lora(alone, tensors.read, alphas, path).factors[layer]
 
     # The cache key of the fused weights needs the LoRA's identity: its pinned name on the hub, or else its digest.
-    content = family.named.get(file.path) or digest_of_file(path)
+    content = family.hub_names.get(file.path) or digest_of_file(path)
     # The key also gets the alphas that are not tensors of the file. They may come from a config beside the LoRA,
     # which the digest does not cover.
     configured = replace(alphas, own={})

@@ -17,7 +17,7 @@ from aiprod_components.errors import CheckpointError
 from aiprod_components.extras import install_command
 
 # The program that the child process runs.
-ASK = "import json; from diffusers.pipelines.ltx2.utils import DEFAULT_NEGATIVE_PROMPT as text; print(json.dumps(text))"
+CHILD_PROGRAM = "import json; from diffusers.pipelines.ltx2.utils import DEFAULT_NEGATIVE_PROMPT as text; print(json.dumps(text))"
 
 
 @cache
@@ -30,7 +30,7 @@ def negative_prompt() -> str:
     file = Path(os.environ.get("XDG_CACHE_HOME") or "~/.cache").expanduser() / "aiprod" / name
     with suppress(OSError, ValueError):  # the file may be missing, or half written by another process
         return json.loads(file.read_bytes())
-    child = subprocess.run([sys.executable, "-P", "-c", ASK], capture_output=True, text=True, check=False)
+    child = subprocess.run([sys.executable, "-P", "-c", CHILD_PROGRAM], capture_output=True, text=True, check=False)
     if child.returncode:
         reason = (child.stderr.strip().splitlines() or ["it ended"])[-1]
         raise CheckpointError(f"diffusers cannot be imported ({reason}); install it again with: {install_command('diffusers')}")

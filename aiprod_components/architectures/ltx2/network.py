@@ -14,15 +14,15 @@ from torch.distributed import ProcessGroup
 
 from aiprod_components.architectures.hf.fuser import make_fuser
 from aiprod_components.architectures.hf.prepare import prepare_transformer
-from aiprod_components.architectures.hf.routed_blocks import AUDIO, VIDEO, RoutedBlocks, running
+from aiprod_components.architectures.hf.routed_blocks import AUDIO_ARGUMENT, VIDEO_ARGUMENT, RoutedBlocks, route_to_runner
 from aiprod_components.architectures.hf.token_shards import Shards
 from aiprod_components.architectures.ltx2.blocks import fuse_blocks
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.loader import load_transformer
 from aiprod_components.architectures.ltx2.parallel import shard_tokens
-from aiprod_components.architectures.ltx2.rotations import fit_rotations
+from aiprod_components.architectures.ltx2.rotations import adapt_rope_to_device
 from aiprod_components.architectures.ltx2.shared_blocks import SharedBlocks
-from aiprod_components.architectures.ltx2.state import Pinned
+from aiprod_components.architectures.ltx2.state import PinnedTokens
 from aiprod_components.calls import LoraUse, Pass
 from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.kernels.fused import plain_forms
@@ -48,14 +48,14 @@ class Row:
     pictures: Float[Tensor, "1 S C"]  # the video tokens
     sound: Float[Tensor, "1 L D"]  # the audio tokens
     sigma: Float[Tensor, ""]  # the noise level
-    pinned: Pinned | None  # the video tokens that conditioning holds fixed
-    pinned_audio: Pinned | None
+    pinned: PinnedTokens | None  # the video tokens that conditioning holds fixed
+    pinned_audio: PinnedTokens | None
     prompt_embeds: PromptEmbeds
     positions: Float[Tensor, "1 3 S 2"]  # each video token's start and end in time, height and width
     audio_positions: Float[Tensor, "1 1 L 2"]
     skipped_blocks: tuple[int, ...]  # the blocks whose self-attention a perturbed pass skips
     computed: BlockResiduals | None  # the cached result of this pass in an earlier step
-    is_audio_alone: bool  # whether the request wants only audio
+    is_audio_only: bool  # whether the request wants only audio
     loras: tuple[LoraUse, ...]
     isolated: str = "both"  # the directions of audio-video attention that an isolated pass turns off
     request: int = 0  # identifies the request; the same for all its rows
@@ -76,7 +76,7 @@ class _Loaded:
 
 def _load(family: LTX2Family, name: str, device: torch.device, *, fused: str | None) -> _Loaded:
     transformer, is_fused = load_transformer(family, name, lora=fused, device=device)
-    fit_rotations(transformer, device)
+    adapt_rope_to_device(transformer, device)
     if family.options.reference:
         transformer.transformer_blocks = RoutedBlocks(transformer.get_submodule("transformer_blocks").children())
     else:
@@ -160,7 +160,7 @@ class JointNetwork:
             audio_num_frames=rows[0].sound.shape[1],
             video_coords=torch.cat([row.positions for row in rows]),
             audio_coords=torch.cat([row.audio_positions for row in rows]),
-            isolate_modalities=kind == "isolated" or rows[0].is_audio_alone,
+            isolate_modalities=kind == "isolated" or rows[0].is_audio_only,
             spatio_temporal_guidance_blocks=list(rows[0].skipped_blocks) or None,
             use_cross_timestep=self._family.version.cross_timestep,
             return_dict=False,
@@ -172,7 +172,7 @@ class JointNetwork:
             self.loras.beside([(*self._always, *row.loras) for row in rows]),
             self._keeping(OTHER_DIRECTION.get(rows[0].isolated)),
             plain_forms(options.reference),
-            self._sharing(rows, shared) if runner.is_plain else running(runner, [blocks], returns=(VIDEO, AUDIO)),
+            self._sharing(rows, shared) if runner.is_plain else route_to_runner(runner, [blocks], returns=(VIDEO_ARGUMENT, AUDIO_ARGUMENT)),
         ):
             images, audio = self._transformer(**arguments)
         return [RowPrediction(*each) for each in zip(images.float().split(1), audio.float().split(1), runner.computed, strict=True)]
@@ -219,7 +219,7 @@ def _prompt(row: Row) -> tuple[Tensor, Tensor, Tensor]:
     return embeds, audio_embeds, mask
 
 
-def _token_timesteps(timestep: Float[Tensor, "B"], pinned: list[Pinned | None]) -> Tensor:
+def _token_timesteps(timestep: Float[Tensor, "B"], pinned: list[PinnedTokens | None]) -> Tensor:
     """Return each token's timestep where some are pinned, which lowers theirs, else one timestep per row."""
     if pinned[0] is None:
         return timestep
@@ -227,6 +227,6 @@ def _token_timesteps(timestep: Float[Tensor, "B"], pinned: list[Pinned | None]) 
     return rearrange(timestep, "b -> b 1") * (1 - rearrange(strength, "b s 1 -> b s"))
 
 
-def _highest_timestep(timestep: Float[Tensor, "B"], pinned: list[Pinned | None]) -> Float[Tensor, "B"]:
+def _highest_timestep(timestep: Float[Tensor, "B"], pinned: list[PinnedTokens | None]) -> Float[Tensor, "B"]:
     """Return the timestep of each row's noisiest token: 0 where all tokens are completely pinned."""
     return timestep if pinned[0] is None else _token_timesteps(timestep, pinned).amax(dim=1)

@@ -12,9 +12,9 @@ VARIANTS = ("dev", "distilled")  # the guided model, and the few-step model
 
 @dataclass(frozen=True)
 class LTX2Options(ComputeOptions):
-    """The options of an LTX-2 model. `on_the_hub` lists those whose values may name something on the Hugging Face Hub."""
+    """The options of an LTX-2 model. `hub_options` lists those whose values may name something on the Hugging Face Hub."""
 
-    on_the_hub: ClassVar[tuple[str, ...]] = (*ComputeOptions.on_the_hub, "upsampler", "distilled_lora")
+    hub_options: ClassVar[tuple[str, ...]] = (*ComputeOptions.hub_options, "upsampler", "distilled_lora")
 
     variant: Annotated[str | None, Field(description="dev (guided) or distilled; by default the checkpoint tells.")] = None
     upsampler: Annotated[

@@ -27,9 +27,9 @@ GEMMA: Sizes = {
         "sliding_window": 1024,
     }
 }
-# `EARLY` (version 2.0) and `LATE` (2.3 and 2.5) describe each part of the published models: its library, its class,
-# and the config values that differ from the class's defaults.
-EARLY: Mapping[str, tuple[str, str, Sizes]] = {
+# The two tables below describe each part of the published models: its library, its class, and the config values that
+# differ from the class's defaults. The early version is 2.0, and the late ones are 2.3 and 2.5.
+EARLY_VERSION_PARTS: Mapping[str, tuple[str, str, Sizes]] = {
     "text_encoder": ("transformers", "Gemma3ForConditionalGeneration", GEMMA),
     "connectors": ("ltx2", "LTX2TextConnectors", {"rope_type": "split"}),
     "transformer": ("diffusers", "LTX2VideoTransformer3DModel", {"rope_type": "split"}),
@@ -39,9 +39,11 @@ EARLY: Mapping[str, tuple[str, str, Sizes]] = {
     "latent_upsampler": ("ltx2", "LTX2LatentUpsamplerModel", {}),
 }
 # The config flags that the transformer of the later versions turns on.
-TRUE: Sizes = dict.fromkeys(("gated_attn", "audio_gated_attn", "cross_attn_mod", "audio_cross_attn_mod", "perturbed_attn"), True)
-LATE: Mapping[str, tuple[str, str, Sizes]] = {
-    **EARLY,
+LATE_VERSION_FLAGS: Sizes = dict.fromkeys(
+    ("gated_attn", "audio_gated_attn", "cross_attn_mod", "audio_cross_attn_mod", "perturbed_attn"), True
+)
+LATE_VERSION_PARTS: Mapping[str, tuple[str, str, Sizes]] = {
+    **EARLY_VERSION_PARTS,
     "connectors": (
         "ltx2",
         "LTX2TextConnectors",
@@ -53,7 +55,11 @@ LATE: Mapping[str, tuple[str, str, Sizes]] = {
             "rope_type": "split",
         },
     ),
-    "transformer": ("diffusers", "LTX2VideoTransformer3DModel", {**TRUE, "use_prompt_embeddings": False, "rope_type": "split"}),
+    "transformer": (
+        "diffusers",
+        "LTX2VideoTransformer3DModel",
+        {**LATE_VERSION_FLAGS, "use_prompt_embeddings": False, "rope_type": "split"},
+    ),
     "vae": (
         "diffusers",
         "AutoencoderKLLTX2Video",
@@ -73,7 +79,7 @@ LATE: Mapping[str, tuple[str, str, Sizes]] = {
     ),
     "vocoder": ("ltx2", "LTX2VocoderWithBWE", {}),
 }
-PUBLISHED = {"2.0": EARLY, "2.3": LATE, "2.5": LATE}
+PUBLISHED = {"2.0": EARLY_VERSION_PARTS, "2.3": LATE_VERSION_PARTS, "2.5": LATE_VERSION_PARTS}
 
 
 def outline(family: LTX2Family) -> Family:

@@ -18,7 +18,7 @@ from aiprod_components.architectures.hf.token_shards import Shards, check_heads
 from aiprod_components.architectures.ltx2.blocks import LTX2Attention
 
 # The transformer's arguments that have an entry for each video token, with the dimension to shard.
-OF_TOKENS = {"hidden_states": 1, "video_coords": 2, "video_keyframes_mask": 1}
+PER_TOKEN_ARGUMENTS = {"hidden_states": 1, "video_coords": 2, "video_keyframes_mask": 1}
 
 
 class ShardedAttention(LTX2Attention):
@@ -59,16 +59,16 @@ def shard_tokens(transformer: nn.Module, group: dist.ProcessGroup) -> Shards:
             attention.set_processor(ShardedAttention(shards, backend=backend, from_audio=attention is not block.attn1))
     # This hook is prepended, so that timesteps are sharded before `group_timesteps` merges equal ones.
     transformer.register_forward_pre_hook(
-        lambda _module, args, kwargs: (args, _own_arguments(shards, kwargs)), with_kwargs=True, prepend=True
+        lambda _module, args, kwargs: (args, _shard_arguments(shards, kwargs)), with_kwargs=True, prepend=True
     )
     transformer.register_forward_hook(lambda _module, _args, out: (shards.all_tokens(out[0]), *out[1:]))
     return shards
 
 
-def _own_arguments(shards: Shards, arguments: dict[str, Any]) -> dict[str, Any]:
+def _shard_arguments(shards: Shards, arguments: dict[str, Any]) -> dict[str, Any]:
     """Return the transformer's arguments with only this rank's video tokens."""
     tokens = arguments["hidden_states"].shape[1]
     shards.divide(tokens)
-    own = {name: shards.of(arguments[name], dim=dim) for name, dim in OF_TOKENS.items() if arguments.get(name) is not None}
+    own = {name: shards.of(arguments[name], dim=dim) for name, dim in PER_TOKEN_ARGUMENTS.items() if arguments.get(name) is not None}
     timestep = arguments["timestep"]
     return arguments | own | ({"timestep": shards.of(timestep, dim=1)} if timestep.ndim == 2 else {})

@@ -5,7 +5,7 @@ from typing import Any
 import torch
 
 
-def fit_rotations(network: Any, device: torch.device) -> Any:
+def adapt_rope_to_device(network: Any, device: torch.device) -> Any:
     """On Apple's GPU, make a network compute its RoPE frequencies in FP32. Return the network."""
     if device.type == "mps":
         for layer in network.modules():

@@ -27,14 +27,14 @@ PassInputs = tuple[int, Tensor, Tensor, Tensor]  # the inputs of a cached pass: 
 
 
 @dataclass(frozen=True)
-class Pinned:
+class PinnedTokens:
     """The conditioning of tokens: each one's clean value, and how strongly it is pinned to it (1: completely)."""
 
     strength: Float[Tensor, "1 S 1"]
     clean: Float[Tensor, "1 S C"]
 
-    def to(self, device: torch.device) -> "Pinned":
-        return Pinned(self.strength.to(device), self.clean.to(device))
+    def to(self, device: torch.device) -> "PinnedTokens":
+        return PinnedTokens(self.strength.to(device), self.clean.to(device))
 
 
 @dataclass(frozen=True)
@@ -45,7 +45,7 @@ class Stream:
     memory: Memory | None = None
     momentum: Float[Tensor, "1 S C"] | None = None
 
-    def start_step(self, sampling: Sampling, done: int, *, pinned: Pinned | None, generator: torch.Generator) -> Step:
+    def start_step(self, sampling: Sampling, done: int, *, pinned: PinnedTokens | None, generator: torch.Generator) -> Step:
         """Start the request's sampler on the step after `done` finished ones."""
         sigma, following = (torch.tensor(level, device=self.x.device) for level in sampling.sigmas[done : done + 2])
         # A stochastic sampler adds fresh noise, which pinned tokens must not get in full. `free` is each token's
@@ -76,8 +76,8 @@ class Stream:
 class JointState:
     """A request between two steps.
 
-    Guides are tokens after those of the video. `positions` are each token's start and end in seconds and pixels. With `is_audio_alone` only
-    the audio is wanted, and no pass lets it attend to the video. `heading` are the clean video tokens that the last step predicted.
+    Guides are tokens after those of the video. `positions` are each token's start and end in seconds and pixels. With `is_audio_only` only
+    the audio is wanted, and no pass lets it attend to the video. `predicted_clean` are the clean video tokens that the last step predicted.
     `block_cache` has the last full pass of each kind, with the option `cache` or before a skipped pass. `asked` has what each was computed
     from, which is small enough for a checkpoint.
     """
@@ -87,8 +87,8 @@ class JointState:
     done: int
     sampling: Sampling
     prompt_embeds: PromptEmbeds
-    pinned: Pinned | None
-    pinned_audio: Pinned | None
+    pinned: PinnedTokens | None
+    pinned_audio: PinnedTokens | None
     positions: Float[Tensor, "1 3 S 2"]
     audio_positions: Float[Tensor, "1 1 L 2"]
     video: VideoShape
@@ -96,8 +96,8 @@ class JointState:
     noise_state: UInt8[Tensor, "N"]
     block_cache: Mapping[Pass, BlockResiduals] = field(default_factory=dict[Pass, BlockResiduals])
     asked: Mapping[Pass, PassInputs] = field(default_factory=dict[Pass, PassInputs])
-    is_audio_alone: bool = False
-    heading: Float[Tensor, "1 S C"] | None = None
+    is_audio_only: bool = False
+    predicted_clean: Float[Tensor, "1 S C"] | None = None
 
     @property
     def total(self) -> int:
@@ -130,8 +130,8 @@ class Drawn:
 
     pictures: Float[Tensor, "1 S C"]
     sound: Float[Tensor, "1 L D"]
-    pinned: Pinned | None
-    pinned_audio: Pinned | None
+    pinned: PinnedTokens | None
+    pinned_audio: PinnedTokens | None
     noise_state: UInt8[Tensor, "N"]
 
 
@@ -211,7 +211,7 @@ def start_audio(
         video=replace(placeholder_video(call.video, grid=grid, tokens=tokens), num_frames=1),
         loras=call.loras,
         noise_state=generator.get_state(),
-        is_audio_alone=True,
+        is_audio_only=True,
     )
 
 
@@ -226,7 +226,7 @@ def _draws_on_grid(call: Denoise | Refine) -> bool:
     return isinstance(call, Denoise) and not call.guides and all(pin.strength == 1 for pin in call.pins)
 
 
-def _pin_tokens(call: Denoise | Refine, *, grid: LatentGrid, draft: Latents | None) -> tuple[Float[Tensor, "1 S C"], Pinned | None]:
+def _pin_tokens(call: Denoise | Refine, *, grid: LatentGrid, draft: Latents | None) -> tuple[Float[Tensor, "1 S C"], PinnedTokens | None]:
     """Return the clean tokens, first the video's, then the guides', and how they are pinned."""
     latents = torch.zeros(1, *grid.shape_of(call.video)) if draft is None else draft.video
     tokens = tokens_of(latents)
@@ -247,10 +247,10 @@ def _pin_tokens(call: Denoise | Refine, *, grid: LatentGrid, draft: Latents | No
         span = slice(start, start + values.shape[1])
         clean[:, span], strength[:, span] = values, guide.strength
         start += values.shape[1]
-    return tokens, Pinned(strength, clean)
+    return tokens, PinnedTokens(strength, clean)
 
 
-def _pin_audio(pins: tuple[AudioPin, ...], *, length: int, normalization: Normalization) -> Pinned | None:
+def _pin_audio(pins: tuple[AudioPin, ...], *, length: int, normalization: Normalization) -> PinnedTokens | None:
     if not pins:
         return None
     strength, clean = torch.zeros(1, length, 1), torch.zeros(1, length, AUDIO_CHANNELS * AUDIO_BINS)
@@ -260,12 +260,12 @@ def _pin_audio(pins: tuple[AudioPin, ...], *, length: int, normalization: Normal
         values = normalization.normalize(audio_tokens_of(audio.float()[:, :, slice(*pin.part)]))
         span = slice(pin.at, pin.at + values.shape[1])
         strength[:, span], clean[:, span] = pin.strength, values
-    return Pinned(strength, clean)
+    return PinnedTokens(strength, clean)
 
 
 def _add_noise(
     tokens: Float[Tensor, "1 S C"],
-    pinned: Pinned | None,
+    pinned: PinnedTokens | None,
     sigma: float,
     *,
     generator: torch.Generator,

@@ -7,7 +7,7 @@ from functools import partial
 from torch import Tensor
 
 from aiprod_components.architectures.ltx2.network import Row
-from aiprod_components.architectures.ltx2.state import JointState, PassInputs, Pinned, Stream
+from aiprod_components.architectures.ltx2.state import JointState, PassInputs, PinnedTokens, Stream
 from aiprod_components.calls import Guidance, Pass
 from aiprod_components.stages.guided_step import GuidedStep, RowPrediction, StreamStep, Velocities
 
@@ -16,7 +16,7 @@ class RunningStep(GuidedStep):
     """One request's sampler step in progress, for its video and audio streams. `is_cached` turns the block cache on."""
 
     def __init__(self, state: JointState, *, is_cached: bool) -> None:
-        def start(stream: Stream, pinned: Pinned | None, guidance: Guidance) -> StreamStep:
+        def start(stream: Stream, pinned: PinnedTokens | None, guidance: Guidance) -> StreamStep:
             sampler = stream.start_step(sampling, state.done, pinned=pinned, generator=self._generator)
             return StreamStep(stream, sampler, guidance, partial(_guide, pinned))
 
@@ -58,11 +58,11 @@ class RunningStep(GuidedStep):
             block_cache=self.block_cache,
             asked={kind: each for kind, each in self._asked.items() if kind in self.block_cache},
             # The clean video tokens that this step predicts, for previews and drafts.
-            heading=x - sigma * self._images.answers[-1],
+            predicted_clean=x - sigma * self._images.answers[-1],
         )
 
 
-def _guide(pinned: Pinned | None, stream: StreamStep, velocities: Velocities) -> Tensor:
+def _guide(pinned: PinnedTokens | None, stream: StreamStep, velocities: Velocities) -> Tensor:
     """Combine the passes' velocities by guidance. All tokens have one noise level; pinned tokens head for their clean value."""
     x, sigma = stream.query
     clean = stream.estimate(velocities)
@@ -85,7 +85,7 @@ def row_of(state: JointState, kind: Pass, images: Tensor, audio: Tensor, sigma: 
         audio_positions=state.audio_positions,
         skipped_blocks=guidance.stg_blocks if kind == "perturbed" else (),
         computed=None,
-        is_audio_alone=state.is_audio_alone,
+        is_audio_only=state.is_audio_only,
         loras=state.loras,
         isolated=guidance.isolated if kind == "isolated" else "both",
         request=id(state),

@@ -14,7 +14,7 @@ from torch import Tensor
 from aiprod_components.architectures.hf.placement import prepare_encoder
 from aiprod_components.architectures.hf.weights.conversion import Conversion
 from aiprod_components.architectures.ltx2.family import MAX_TOKENS, LTX2Family
-from aiprod_components.architectures.ltx2.rotations import fit_rotations
+from aiprod_components.architectures.ltx2.rotations import adapt_rope_to_device
 from aiprod_components.calls import EncodePrompt
 from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.stages.base import Progress
@@ -31,7 +31,7 @@ class LTX2PromptEncoder:
             return prepare_encoder(encoder, family.options, device=device)
 
         def load_connectors() -> Any:
-            return fit_rotations(family.load("connectors"), device).to(device)
+            return adapt_rope_to_device(family.load("connectors"), device).to(device)
 
         source = partial(StageNetwork, family, "text_encoder")
         self._encoder = load_once(source("text_encoder"), load_encoder, device=device)

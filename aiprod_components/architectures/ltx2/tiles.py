@@ -22,7 +22,7 @@ from aiprod_components.media.frames import PIXELS_PER_COPY, split_frames, write_
 from aiprod_components.models.tile_choice import FRAME_BYTES, WORKSPACE, Footprint, Size, choose_size, find_cuts
 
 Span = tuple[int, int]  # a tile's start and end along one axis
-RunAll = Callable[[list[Tensor]], Iterable[Tensor]]  # runs all spatial tiles of one range of frames through a network
+RunTiles = Callable[[list[Tensor]], Iterable[Tensor]]  # runs all spatial tiles of one range of frames through a network
 
 
 @dataclass(frozen=True)
@@ -31,36 +31,36 @@ class TileSize:
 
     frames: int
     side: int  # the height, and by default the width
-    shared_frames: int  # the overlap in time
-    shared_side: int  # the overlap in height and in width
+    overlap_frames: int  # the overlap in time
+    overlap_side: int  # the overlap in height and in width
     width: int | None = None  # None: the same as `side`
 
 
 @dataclass(frozen=True)
-class Unit:
+class Scale:
     """The scale of a tensor: how many frames, and pixels per side, it has for each latent."""
 
     frames: int
     side: int
 
 
-LATENTS, PIXELS = Unit(1, 1), Unit(8, 32)  # a latent covers 8 frames (the first only one) of 32 x 32 pixels
-CHANNELS = {LATENTS: 128, PIXELS: 3}
-TILE = TileSize(frames=9, side=24, shared_frames=4, shared_side=4)  # the fixed tile: 65 frames of 768 x 768
-WHOLE = TileSize(frames=10**6, side=10**6, shared_frames=0, shared_side=0)  # a tile that covers any video: no tiling
-LARGE = 16 * 22 * 40  # with fixed tiles, only videos with more latents are tiled: 121 frames of 1280 x 704
-MAX_PADDED = 2**31  # max elements of a padded tensor: LTX-2.0 pads by reflection, which CUDA indexes with 32 bits
+LATENT_SCALE, PIXEL_SCALE = Scale(1, 1), Scale(8, 32)  # a latent covers 8 frames (the first only one) of 32 x 32 pixels
+CHANNELS = {LATENT_SCALE: 128, PIXEL_SCALE: 3}
+FIXED_TILE = TileSize(frames=9, side=24, overlap_frames=4, overlap_side=4)  # the fixed tile: 65 frames of 768 x 768
+UNTILED = TileSize(frames=10**6, side=10**6, overlap_frames=0, overlap_side=0)  # a tile that covers any video: no tiling
+MAX_UNTILED_LATENTS = 16 * 22 * 40  # with fixed tiles, only videos with more latents are tiled: 121 frames of 1280 x 704
+MAX_PADDED_ELEMENTS = 2**31  # max elements of a padded tensor: LTX-2.0 pads by reflection, which CUDA indexes with 32 bits
 # The peak activations of the encoder or the decoder, in values per pixel of a frame: 100 for the first latent frame,
 # and 345 for each further one.
 FOOTPRINT = Footprint(100, 345)
 
 
 def decode_tiled(
-    decode: RunAll, latents: Float[Tensor, "B C T H W"], *, tiling: str, budget: MemoryBudget | None = None, ranks: int = 1
+    decode: RunTiles, latents: Float[Tensor, "B C T H W"], *, tiling: str, budget: MemoryBudget | None = None, ranks: int = 1
 ) -> Iterator[Float[Tensor, "B 3 t h w"]]:
     """Decode latents. Large videos come a few frames at a time."""
-    size = fit_tile(latents, LATENTS, tiling=tiling, budget=budget, ranks=ranks)
-    return run_tiled(decode, latents, size=size, given=LATENTS, made=PIXELS)
+    size = fit_tile(latents, LATENT_SCALE, tiling=tiling, budget=budget, ranks=ranks)
+    return run_tiled(decode, latents, size=size, given=LATENT_SCALE, made=PIXEL_SCALE)
 
 
 def decode_each(vae: Any, tiles: Sequence[Tensor]) -> Iterator[Tensor]:
@@ -95,27 +95,27 @@ def encode_tiled(
 
     # Bytes get the tiles that their values would get, and so the same latents.
     as_values = torch.empty((), dtype=vae.dtype).expand(frames.shape)
-    size = fit_tile(as_values, PIXELS, tiling=tiling, budget=budget)
-    latents = run_tiled(partial(map, encode), frames, size=size, given=PIXELS, made=LATENTS, load=load)
+    size = fit_tile(as_values, PIXEL_SCALE, tiling=tiling, budget=budget)
+    latents = run_tiled(partial(map, encode), frames, size=size, given=PIXEL_SCALE, made=LATENT_SCALE, load=load)
     return torch.cat(list(latents), dim=2)
 
 
-def fit_tile(x: Tensor, unit: Unit, *, tiling: str, budget: MemoryBudget | None, ranks: int = 1) -> TileSize:
+def fit_tile(x: Tensor, unit: Scale, *, tiling: str, budget: MemoryBudget | None, ranks: int = 1) -> TileSize:
     """Choose the tiles for a video: with `auto` the largest that fit the memory budget, and without a budget fixed ones."""
     frames, *sides = whole = count_latents(x, unit)
     if budget is None or tiling != "auto":
         return choose_tile(tiling, math.prod(whole))
 
     def need(tile: Size) -> float:
-        return math.inf if _count_padded(tile) >= MAX_PADDED else _count_bytes(tile, x, unit)
+        return math.inf if _count_padded(tile) >= MAX_PADDED_ELEMENTS else _count_bytes(tile, x, unit)
 
-    cuts = [find_cuts(frames, small=TILE.frames, overlap=TILE.shared_frames)]
-    cuts += [find_cuts(side, small=TILE.side, overlap=TILE.shared_side) for side in sides]
-    frames, height, width = choose_size(cuts, need, budget, is_modest=math.prod(whole) <= LARGE, ranks=ranks)
-    return replace(TILE, frames=frames, side=height, width=width)
+    cuts = [find_cuts(frames, small=FIXED_TILE.frames, overlap=FIXED_TILE.overlap_frames)]
+    cuts += [find_cuts(side, small=FIXED_TILE.side, overlap=FIXED_TILE.overlap_side) for side in sides]
+    frames, height, width = choose_size(cuts, need, budget, is_modest=math.prod(whole) <= MAX_UNTILED_LATENTS, ranks=ranks)
+    return replace(FIXED_TILE, frames=frames, side=height, width=width)
 
 
-def working_bytes(latents: Size, unit: Unit, *, dtype: torch.dtype, tiling: str, budget: MemoryBudget | None, ranks: int = 1) -> float:
+def working_bytes(latents: Size, unit: Scale, *, dtype: torch.dtype, tiling: str, budget: MemoryBudget | None, ranks: int = 1) -> float:
     """Estimate the memory for a video with so many latents, in the tiles that it gets. `unit` is that of the VAE's input."""
     frames, height, width = latents
     shape = (1, CHANNELS[unit], (frames - 1) * unit.frames + 1, height * unit.side, width * unit.side)
@@ -125,36 +125,36 @@ def working_bytes(latents: Size, unit: Unit, *, dtype: torch.dtype, tiling: str,
     return WORKSPACE * _count_bytes(tile, x, unit)
 
 
-def _count_bytes(tile: Size, x: Tensor, unit: Unit) -> float:
+def _count_bytes(tile: Size, x: Tensor, unit: Scale) -> float:
     _, height, width = count_latents(x, unit)
-    pixels = tile[0] * PIXELS.frames * height * width * PIXELS.side**2
-    return float(x.element_size() * FOOTPRINT.numbers(tile, space=PIXELS.side) + FRAME_BYTES * pixels + x.nbytes)
+    pixels = tile[0] * PIXEL_SCALE.frames * height * width * PIXEL_SCALE.side**2
+    return float(x.element_size() * FOOTPRINT.numbers(tile, space=PIXEL_SCALE.side) + FRAME_BYTES * pixels + x.nbytes)
 
 
 def _count_padded(tile: Size) -> int:
     """Count the numbers of the decoder's largest tensor, with its padding. It has 128 channels for each 4 x 4 pixels."""
-    frames = (tile[0] - 1) * PIXELS.frames + 1
-    sides = [side * PIXELS.side // 4 for side in tile[1:]]
+    frames = (tile[0] - 1) * PIXEL_SCALE.frames + 1
+    sides = [side * PIXEL_SCALE.side // 4 for side in tile[1:]]
     return 128 * math.prod(length + 2 for length in (frames, *sides))
 
 
 def choose_tile(tiling: str, latents: int) -> TileSize:
     """Choose fixed tiles for a video with this many latents. `tiling` is auto, always or never."""
-    return TILE if tiling == "always" or (tiling == "auto" and latents > LARGE) else WHOLE
+    return FIXED_TILE if tiling == "always" or (tiling == "auto" and latents > MAX_UNTILED_LATENTS) else UNTILED
 
 
-def count_latents(x: Tensor, unit: Unit) -> tuple[int, int, int]:
+def count_latents(x: Tensor, unit: Scale) -> tuple[int, int, int]:
     """Return latent frames, height and width."""
     return (x.shape[2] - 1) // unit.frames + 1, x.shape[3] // unit.side, x.shape[4] // unit.side
 
 
 def run_tiled(
-    network: RunAll,
+    network: RunTiles,
     x: Shaped[Tensor, "B C T H W"],
     *,
     size: TileSize,
-    given: Unit,
-    made: Unit,
+    given: Scale,
+    made: Scale,
     load: Callable[[Tensor], Tensor] = lambda part: part,
 ) -> Iterator[Float[Tensor, "B D t h w"]]:
     """Run a video through the network and yield a few frames at a time. `given` and `made` are the units of its input and output.
@@ -162,14 +162,14 @@ def run_tiled(
     `load` makes the network's input of some frames of `x`.
     """
     frames, height, width = count_latents(x, given)
-    rows = spans(height, size=size.side, shared=size.shared_side)
-    columns = spans(width, size=size.width or size.side, shared=size.shared_side)
+    rows = spans(height, size=size.side, shared=size.overlap_side)
+    columns = spans(width, size=size.width or size.side, shared=size.overlap_side)
 
     def plane(part: Tensor) -> Tensor:
         tiles = iter(network([tile for row in _cut(part, rows, given, dim=3) for tile in _cut(row, columns, given, dim=4)]))
         return _join([_join([next(tiles) for _ in columns], columns, made, dim=4) for _ in rows], rows, made, dim=3)
 
-    moments = spans(frames, size=size.frames, shared=size.shared_frames)
+    moments = spans(frames, size=size.frames, shared=size.overlap_frames)
     carried: Tensor | None = None
     for (start, end), (following, _) in pairwise([*moments, (frames, frames)]):
         part = plane(load(x[:, :, start * given.frames : (end - 1) * given.frames + 1]))
@@ -190,11 +190,11 @@ def spans(length: int, *, size: int, shared: int) -> list[Span]:
     return [(start, start + size) for start in starts]
 
 
-def _cut(x: Tensor, parts: Sequence[Span], unit: Unit, *, dim: int) -> list[Tensor]:
+def _cut(x: Tensor, parts: Sequence[Span], unit: Scale, *, dim: int) -> list[Tensor]:
     return [x.narrow(dim, start * unit.side, (end - start) * unit.side) for start, end in parts]
 
 
-def _join(tiles: Sequence[Tensor], parts: Sequence[Span], unit: Unit, *, dim: int) -> Tensor:
+def _join(tiles: Sequence[Tensor], parts: Sequence[Span], unit: Scale, *, dim: int) -> Tensor:
     """Join tiles along height or width."""
     joined = tiles[0]
     for tile, (_, end), (start, _) in zip(tiles[1:], parts, parts[1:], strict=False):

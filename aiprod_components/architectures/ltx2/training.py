@@ -21,24 +21,24 @@ from aiprod_components.architectures.ltx2.latents import Normalization, audio_gr
 from aiprod_components.architectures.ltx2.network import TIMESTEPS
 from aiprod_components.architectures.ltx2.state import AUDIO_CHANNELS, guide_positions
 from aiprod_components.calls import Guide
-from aiprod_components.families.training import NOTHING_GIVEN, AudioTokens, Placement, Training
+from aiprod_components.families.training import NO_EXTRA_INPUTS, AudioTokens, Placement, Training
 from aiprod_components.tensors import Latents, PromptEmbeds
 from aiprod_components.values import VideoShape
 
 # Regexes for layer names within a block: the video's layers, the audio's layers, and the cross-attention between the
 # two.
 PROJECTIONS, FEED_FORWARD = r"to_(q|k|v|out\.0)", r"ff\.net\.(0\.proj|2)"
-VIDEO = rf"(attn[12]\.{PROJECTIONS}|{FEED_FORWARD})"
-AUDIO = f"audio_{VIDEO}"
-BETWEEN = rf"(audio_to_video|video_to_audio)_attn\.{PROJECTIONS}"
+VIDEO_LAYERS = rf"(attn[12]\.{PROJECTIONS}|{FEED_FORWARD})"
+AUDIO_LAYERS = f"audio_{VIDEO_LAYERS}"
+CROSS_ATTENTION_LAYERS = rf"(audio_to_video|video_to_audio)_attn\.{PROJECTIONS}"
 # The layers of each block that a LoRA can target, by group.
-GROUPS = {
+LORA_LAYER_GROUPS = {
     "attention": rf"attn1\.{PROJECTIONS}",
     "text": rf"attn2\.{PROJECTIONS}",
     "feed_forward": FEED_FORWARD,
-    "video": VIDEO,
-    "sound": AUDIO,
-    "both": f"{VIDEO}|{AUDIO}|{BETWEEN}",
+    "video": VIDEO_LAYERS,
+    "sound": AUDIO_LAYERS,
+    "both": f"{VIDEO_LAYERS}|{AUDIO_LAYERS}|{CROSS_ATTENTION_LAYERS}",
 }
 
 
@@ -62,7 +62,7 @@ class LTX2Network:
         video: VideoShape,
         reference: Float[Tensor, "B C T h w"] | None,
         sound: Float[Tensor, "B L C"] | None = None,
-        given: Mapping[str, Tensor] = NOTHING_GIVEN,
+        extra_inputs: Mapping[str, Tensor] = NO_EXTRA_INPUTS,
     ) -> Float[Tensor, "B N C"]:
         transformer: Any = self.module
         count, grid, dtype = len(noisy), self._family.grid, self._family.dtype
@@ -126,7 +126,7 @@ def _check_in_diffusers(family: LTX2Family, file: Path) -> None:
 
 
 TRAINING = Training[LTX2Family](
-    layers={group: rf"^transformer_blocks\.\d+\.({inside})$" for group, inside in GROUPS.items()},
+    layers={group: rf"^transformer_blocks\.\d+\.({inside})$" for group, inside in LORA_LAYER_GROUPS.items()},
     network=LTX2Network,
     save=save_transformer,
     offloads=True,

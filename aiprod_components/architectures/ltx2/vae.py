@@ -16,7 +16,7 @@ from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.stages.shared_networks import load_once
 
 CHANNELS_LAST = torch.channels_last_3d
-CAUSAL = "LTX2VideoCausalConv3d"  # the class name of diffusers' causal convolution
+CAUSAL_CONVOLUTION_CLASS = "LTX2VideoCausalConv3d"  # the class name of diffusers' causal convolution
 
 
 class PaddedConvolution(nn.Module):
@@ -57,7 +57,9 @@ def put_channels_last(vae: nn.Module) -> nn.Module:
     """Change a VAE in place, and return it."""
     for path, layer in list(vae.named_modules()):
         conv: Any = getattr(layer, "conv", None)
-        if type(layer).__name__ == CAUSAL and (conv.padding_mode == "zeros" or (conv.padding_mode, conv.padding) == ("reflect", (0, 1, 1))):
+        if type(layer).__name__ == CAUSAL_CONVOLUTION_CLASS and (
+            conv.padding_mode == "zeros" or (conv.padding_mode, conv.padding) == ("reflect", (0, 1, 1))
+        ):
             vae.set_submodule(path, PaddedConvolution(conv))
         elif isinstance(layer, nn.Conv3d):
             layer.weight.data = layer.weight.contiguous(memory_format=CHANNELS_LAST)

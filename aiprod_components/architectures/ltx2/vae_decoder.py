@@ -11,7 +11,7 @@ from torch import Tensor
 from aiprod_components.architectures.hf.vae_ranks import MultiRankDecoder, gather_tiles
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.latents import Normalization
-from aiprod_components.architectures.ltx2.tiles import LATENTS, decode_each, decode_tiled, working_bytes
+from aiprod_components.architectures.ltx2.tiles import LATENT_SCALE, decode_each, decode_tiled, working_bytes
 from aiprod_components.architectures.ltx2.vae import load_vae
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.stages.base import Progress
@@ -49,7 +49,7 @@ class LTX2VAEDecoder(MultiRankDecoder):
         frames, height, width = max(cast(Latents, clip).video.shape[2:] for clip in call.clips)
         dtype = self._local.vae.dtype
         return working_bytes(
-            (frames, height, width), LATENTS, dtype=dtype, tiling=self._tiling, budget=self._budget, ranks=self._rank_count
+            (frames, height, width), LATENT_SCALE, dtype=dtype, tiling=self._tiling, budget=self._budget, ranks=self._rank_count
         )
 
     def _decode(self, tiles: list[Tensor]) -> Iterable[Tensor]:

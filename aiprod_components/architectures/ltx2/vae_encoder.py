@@ -15,7 +15,7 @@ from torch import Tensor
 
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.latents import Normalization
-from aiprod_components.architectures.ltx2.tiles import LATENTS, PIXELS, decode_each, decode_tiled, encode_tiled, working_bytes
+from aiprod_components.architectures.ltx2.tiles import LATENT_SCALE, PIXEL_SCALE, decode_each, decode_tiled, encode_tiled, working_bytes
 from aiprod_components.architectures.ltx2.vae import load_vae
 from aiprod_components.calls import FLOAT32_BYTES, EncodeImage, EncodeTail
 from aiprod_components.media.frames import to_bytes
@@ -75,7 +75,7 @@ class LTX2VAEEncoder:
     def working_bytes(self, call: Any) -> float:
         """Estimate the working memory on the device. `EncodeTail` decodes its clip first, so its input is latents."""
         _, frames, height, width = self._family.grid.shape_of(video_of(call))
-        unit = LATENTS if isinstance(call, EncodeTail) else PIXELS
+        unit = LATENT_SCALE if isinstance(call, EncodeTail) else PIXEL_SCALE
         return working_bytes((frames, height, width), unit, dtype=self._vae.dtype, tiling=self._tiling, budget=self._budget)
 
     def prepare(self, call: _Call, progress: Progress) -> _Prepared:

@@ -6,26 +6,26 @@ A modular pipeline is a sequence of steps that diffusers calls blocks, and each 
 
 from aiprod_components.architectures.hf.hub_folder import is_modular
 from aiprod_components.architectures.modular.options import ModularOptions
-from aiprod_components.families.architecture import EXTRAS, Architecture, Lazy, StageCode
-from aiprod_components.families.base import RANDOM, Family
+from aiprod_components.families.architecture import COMMON_ARGS, Architecture, Lazy, StageCode
+from aiprod_components.families.base import RANDOM_WEIGHTS, Family
 from aiprod_components.stages import PROMPT_ENHANCER
 
-UNUSED = ("depth_estimator", "pose_estimator")  # common family args that these models do not take
+UNSUPPORTED_ARGS = ("depth_estimator", "pose_estimator")  # common family args that these models do not take
 
 ARCHITECTURE = Architecture[Family](
     name="modular",
-    claims=lambda args: args.get("weights", RANDOM) != RANDOM and is_modular(args["weights"]),
+    recognizes=lambda args: args.get("weights", RANDOM_WEIGHTS) != RANDOM_WEIGHTS and is_modular(args["weights"]),
     options=ModularOptions,
     # The config args, common to all architectures, that this one accepts.
-    extras=tuple(each for each in EXTRAS if each not in UNUSED),
+    common_args=tuple(each for each in COMMON_ARGS if each not in UNSUPPORTED_ARGS),
     make=Lazy(f"{__name__}.folder:make"),
     stages={  # each model's row in `kinds.py` names the networks of its stages
         "prompt_enhancer": PROMPT_ENHANCER,
         "text_encoder": StageCode(f"{__name__}.encoders:ModularPromptEncoder"),
         "vae_encoder": StageCode(f"{__name__}.encoders:ModularVAEEncoder"),
-        "denoiser": StageCode(f"{__name__}.denoiser:ModularDenoiser", shards=True),
+        "denoiser": StageCode(f"{__name__}.denoiser:ModularDenoiser", can_shard=True),
         "audio_decoder": StageCode(f"{__name__}.decoders:ModularAudioDecoder", exists=lambda family: family.makes_audio),
-        "vae_decoder": StageCode(f"{__name__}.decoders:ModularVAEDecoder", shards=True),
+        "vae_decoder": StageCode(f"{__name__}.decoders:ModularVAEDecoder", can_shard=True),
     },
     pipelines=("native",),
     preloads=("diffusers.modular_pipelines.modular_pipeline",),

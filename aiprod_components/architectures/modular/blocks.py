@@ -45,7 +45,7 @@ class StageBlocks:
         return {output.name: made[output.name] for block in blocks for output in block.intermediate_outputs}
 
 
-def hollow_network(family: ModularFamily, name: str) -> nn.Module:
+def weightless_network(family: ModularFamily, name: str) -> nn.Module:
     """Build a network on the CPU whose weights take no memory: each is a single zero, expanded to the weight's shape.
 
     It serves the blocks that read only a network's config and dtype, or have it compute token positions.

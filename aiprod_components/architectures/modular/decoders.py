@@ -12,7 +12,7 @@ from torch import Tensor
 from aiprod_components.architectures.hf.vae_ranks import MultiRankDecoder, gather_tiles
 from aiprod_components.architectures.modular.blocks import StageBlocks
 from aiprod_components.architectures.modular.family import ModularFamily
-from aiprod_components.architectures.modular.h3_tiles import TILES_AT_ONCE, decode_in_batches
+from aiprod_components.architectures.modular.h3_tiles import TILES_PER_BATCH, decode_in_batches
 from aiprod_components.architectures.modular.networks import load_networks
 from aiprod_components.calls import DecodeAudio, DecodeVideo
 from aiprod_components.media.frames import to_bytes
@@ -29,7 +29,7 @@ class TileDecoder:
 
     def __init__(self, family: ModularFamily, device: torch.device) -> None:
         self.networks = load_networks(family, "vae_decoder", device=device)
-        self._at_once = 1 if family.options.reference else TILES_AT_ONCE  # tiles per batch
+        self._at_once = 1 if family.options.reference else TILES_PER_BATCH  # tiles per batch
         self._group: dist.ProcessGroup | None = None
 
     def share(self, group: dist.ProcessGroup) -> None:

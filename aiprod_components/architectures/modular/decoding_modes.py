@@ -8,12 +8,12 @@ import torch
 from jaxtyping import Float
 from torch import Tensor, nn
 
-from aiprod_components.architectures.modular.h3_tiles import TILES_AT_ONCE, DecodeTiles, decode_clip, fade_in, lay_tiles
+from aiprod_components.architectures.modular.h3_tiles import TILES_PER_BATCH, DecodeTiles, decode_clip, fade_in, lay_out_tiles
 from aiprod_components.architectures.modular.inputs import Blocks
 from aiprod_components.calls import FLOAT32_BYTES
 from aiprod_components.values import VideoShape
 
-Watch = Callable[[], None]  # reports progress, and raises if the job is cancelled
+ReportProgress = Callable[[], None]  # reports progress, and raises if the job is cancelled
 
 
 class Decoding(Protocol):
@@ -23,7 +23,9 @@ class Decoding(Protocol):
         """Estimate the peak device memory of `frames`, in bytes."""
         ...
 
-    def frames(self, blocks: Blocks, latents: Tensor, watch: Watch, decode_tiles: DecodeTiles) -> Iterator[Float[Tensor, "1 3 t H W"]]:
+    def frames(
+        self, blocks: Blocks, latents: Tensor, watch: ReportProgress, decode_tiles: DecodeTiles
+    ) -> Iterator[Float[Tensor, "1 3 t H W"]]:
         """Yield the decoded frames in pieces, with values from 0 to 1.
 
         `watch` is called regularly during long work. A decoding that cuts its own tiles passes them to
@@ -32,7 +34,7 @@ class Decoding(Protocol):
         ...
 
 
-class ByBlock:
+class WholeVideoDecoding:
     """Lets the pipeline's decoder block decode the whole video, in the VAE's own spatial tiles."""
 
     TILE_NUMBERS = 32  # values that LTX-2's decoder holds for each pixel of a tile, as counted on the meta device
@@ -43,13 +45,15 @@ class ByBlock:
         # The larger of two peaks: one tile's activations beside the RGB video, or all copies of that video.
         return vae.dtype.itemsize * max(self.TILE_NUMBERS * tile + 3 * video.pixels, 3 * self.COPIES * video.pixels)
 
-    def frames(self, blocks: Blocks, latents: Tensor, watch: Watch, decode_tiles: DecodeTiles) -> Iterator[Float[Tensor, "1 3 t H W"]]:
+    def frames(
+        self, blocks: Blocks, latents: Tensor, watch: ReportProgress, decode_tiles: DecodeTiles
+    ) -> Iterator[Float[Tensor, "1 3 t H W"]]:
         with _watching(blocks.pipeline.vae.decoder, watch):
             made = blocks.run({"latents": latents, "output_type": "pt"})
         yield made["videos"].transpose(1, 2)
 
 
-class ByClips:
+class ClipDecoding:
     """Decodes clip by clip and cross-fades them, as MiniMax-H3's VAE does. Its own block would hold all clips in FP32."""
 
     COPIES = 4  # FP32 copies of a clip that exist while its tiles are joined
@@ -61,14 +65,16 @@ class ByClips:
         # `clip` and `batch` are bytes.
         frames = vae.config.clip_length + vae.token_overlap * vae.temporal_compression_ratio + vae.frame_pre_padding
         clip = 3 * FLOAT32_BYTES * frames * video.height * video.width
-        rows, columns = lay_tiles(vae, height=video.height, width=video.width)
+        rows, columns = lay_out_tiles(vae, height=video.height, width=video.width)
         latents = frames // vae.temporal_compression_ratio * rows.size * columns.size // vae.spatial_compression_ratio**2
-        at_once = min(len(rows.starts) * len(columns.starts), TILES_AT_ONCE)
+        at_once = min(len(rows.starts) * len(columns.starts), TILES_PER_BATCH)
         weight = vae.decoder.proj_out.weight
         batch = at_once * latents * self.TOKEN_NUMBERS * weight.shape[1] * weight.itemsize
         return max(self.COPIES * clip, batch + 2 * clip)
 
-    def frames(self, blocks: Blocks, latents: Tensor, watch: Watch, decode_tiles: DecodeTiles) -> Iterator[Float[Tensor, "1 3 t H W"]]:
+    def frames(
+        self, blocks: Blocks, latents: Tensor, watch: ReportProgress, decode_tiles: DecodeTiles
+    ) -> Iterator[Float[Tensor, "1 3 t H W"]]:
         pipeline = blocks.pipeline
         vae = pipeline.vae
         latents = latents * _by_channel(vae.config.latents_std, latents) + _by_channel(vae.config.latents_mean, latents)
@@ -96,7 +102,7 @@ def _by_channel(values: Any, like: Tensor) -> Tensor:
 
 
 @contextmanager
-def _watching(network: nn.Module, watch: Watch) -> Iterator[None]:
+def _watching(network: nn.Module, watch: ReportProgress) -> Iterator[None]:
     """Call `watch` after each pass through a network, but for the passes of other calls that `watch` lets go first."""
     is_waiting = False
 
@@ -111,5 +117,5 @@ def _watching(network: nn.Module, watch: Watch) -> Iterator[None]:
         yield
 
 
-BY_BLOCK: Decoding = ByBlock()
-BY_CLIPS: Decoding = ByClips()
+BY_BLOCK: Decoding = WholeVideoDecoding()
+BY_CLIPS: Decoding = ClipDecoding()

@@ -16,12 +16,12 @@ from jaxtyping import UInt8
 from torch import Tensor
 
 from aiprod_components.architectures.hf.networks import load_errors, network_class
-from aiprod_components.architectures.hf.preview import ColourMap, fit_colours, load_colours
-from aiprod_components.architectures.modular.blocks import StageBlocks, hollow_network, shape_inputs
+from aiprod_components.architectures.hf.preview import ColourMap, fit_colour_map, load_colour_map
+from aiprod_components.architectures.modular.blocks import StageBlocks, shape_inputs, weightless_network
 from aiprod_components.architectures.modular.family import ModularFamily
 from aiprod_components.architectures.modular.inputs import Values
-from aiprod_components.architectures.modular.loops import Latents, Named
-from aiprod_components.architectures.modular.step import LoopState, Point, Stepper
+from aiprod_components.architectures.modular.loops import ByName, Latents
+from aiprod_components.architectures.modular.step import LoopPosition, LoopState, Stepper
 from aiprod_components.calls import Pause, Sample
 from aiprod_components.devices.detection import CPU
 from aiprod_components.errors import NumericalError
@@ -32,7 +32,7 @@ from aiprod_components.stages.prepared_sampling import PreparedSampling, Prepare
 from aiprod_components.stages.tiny_decoder import load_tiny_decoder
 from aiprod_components.tensors import TensorTree
 
-FITTED_LATENTS = 8  # side, in latents, of the images to which the preview's colour map is fitted (see `hf/preview.py`)
+PREVIEW_SIDE_LATENTS = 8  # side, in latents, of the images to which the preview's colour map is fitted (see `hf/preview.py`)
 
 
 @dataclass(frozen=True)
@@ -50,7 +50,7 @@ class LoopSetup:
     after_loop: Sequence[Any]
     values: TensorTree
     groups: dict[str, list[str]]
-    schedulers: Named
+    schedulers: ByName
     generator: UInt8[Tensor, "N"]
 
 
@@ -69,9 +69,9 @@ class ModularDenoiser(SamplerOnRanks, PreparesSampling):
         self._schedulers = {name: _load_scheduler(family, name, kind) for name, kind in self._loop.schedulers.items()}
         # Previews come from the tiny decoder if there is one, and otherwise from a map of latents to colours.
         self._tiny = load_tiny_decoder(family, device=device)
-        self._colours = None if self._tiny else load_colours(family, self._fit_colours)
+        self._colours = None if self._tiny else load_colour_map(family, self._fit_colours)
         # Stand-ins without weights for the networks, so that the blocks before the loop can run on the CPU.
-        self._hollow = {name: hollow_network(family, name) for name in family.networks_of("denoiser")}
+        self._hollow = {name: weightless_network(family, name) for name in family.networks_of("denoiser")}
         self._stepper: Stepper = self._build_on_ranks(partial(Stepper, family), ranks, device=device)
         # Sizes for the estimate of a call's working memory: per token, and of offloaded weights while they are on the
         # GPU.
@@ -79,7 +79,7 @@ class ModularDenoiser(SamplerOnRanks, PreparesSampling):
         self._incoming_weight_bytes = arriving_bytes(family, "denoiser")
 
     def _fit_colours(self, vae: Any) -> ColourMap | None:
-        return fit_colours(vae.float(), side=FITTED_LATENTS * vae.spatial_compression_ratio, scale=self._inputs.scale_pixels)
+        return fit_colour_map(vae.float(), side=PREVIEW_SIDE_LATENTS * vae.spatial_compression_ratio, scale=self._inputs.scale_pixels)
 
     def run(self, call: Sample | Pause | PreparedSampling, progress: Progress) -> TensorTree:
         return run_steps(self, call, progress)
@@ -94,7 +94,7 @@ class ModularDenoiser(SamplerOnRanks, PreparesSampling):
         given, values = cast(TensorTree, call.prompt_embeds).open(CPU)
         if call.first_frame is not None:
             values |= cast(TensorTree, call.first_frame).open(CPU)[1]
-        values |= shape_inputs(call.video) | self._inputs.of_sampling(call, values)
+        values |= shape_inputs(call.video) | self._inputs.for_sampling(call, values)
         generator = torch.Generator().manual_seed(call.seed)
         schedulers = self._loop.for_call(self._schedulers, call)
 
@@ -114,7 +114,7 @@ class ModularDenoiser(SamplerOnRanks, PreparesSampling):
         fixed = begun.values.open(self._device)
         latents = {name: fixed.pop(name) for name in self._loop.changes}
         total = len(self._loop.levels(fixed))
-        point = Point(0, latents, begun.generator)
+        point = LoopPosition(0, latents, begun.generator)
         return LoopState(prepared.call, begun.loop, begun.after_loop, fixed, begun.groups, begun.schedulers, total, point)
 
     def kind(self, state: LoopState) -> Hashable:
@@ -128,8 +128,8 @@ class ModularDenoiser(SamplerOnRanks, PreparesSampling):
         return self._to_decode(state, state.point.latents)
 
     def predict_result(self, before: LoopState, after: LoopState) -> TensorTree:
-        assert after.heading is not None, "a pause follows a step"
-        return self._to_decode(after, after.heading)
+        assert after.predicted_clean is not None, "a pause follows a step"
+        return self._to_decode(after, after.predicted_clean)
 
     def save_checkpoint(self, state: LoopState) -> TensorTree:
         """Return a sampler checkpoint. Of a cached pass it holds the input, not the result, which is many times as large."""
@@ -141,17 +141,17 @@ class ModularDenoiser(SamplerOnRanks, PreparesSampling):
         values = checkpoint.open(CPU)
         if "added_at" in values:
             (state,) = self.step([replace(state, point=self._open_point(values["added_at"]))])
-        return replace(state, point=self._open_point(values), heading=None)
+        return replace(state, point=self._open_point(values), predicted_clean=None)
 
     def preview(self, before: LoopState, after: LoopState) -> UInt8[Tensor, "T h w 3"] | None:
-        if after.heading is None:
+        if after.predicted_clean is None:
             return None
         if self._tiny is not None:
-            return self._tiny.preview(self._unpack(after, after.heading)["latents"])
-        return None if self._colours is None else self._colours.frames(self._unpack(after, after.heading)["latents"])
+            return self._tiny.preview(self._unpack(after, after.predicted_clean)["latents"])
+        return None if self._colours is None else self._colours.frames(self._unpack(after, after.predicted_clean)["latents"])
 
-    def _open_point(self, saved: Values) -> Point:
-        return Point(saved["done"], {name: each.to(self._device) for name, each in saved["latents"].items()}, saved["generator"])
+    def _open_point(self, saved: Values) -> LoopPosition:
+        return LoopPosition(saved["done"], {name: each.to(self._device) for name, each in saved["latents"].items()}, saved["generator"])
 
     def _to_decode(self, state: LoopState, latents: Latents) -> TensorTree:
         if not all(each.isfinite().all() for each in latents.values()):

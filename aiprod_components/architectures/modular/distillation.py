@@ -12,11 +12,11 @@ from aiprod_components.architectures.hf.folder import read_json
 from aiprod_components.errors import CheckpointError, repair_hint, shown
 from aiprod_components.lora.names import steps_in_name
 
-CONTRACT = "fastvideo_inference.json"  # at the top of FastVideo's model folders
-GATE = "to_gate_compress"  # the layer that sparse attention adds to each block
+SETTINGS_FILE = "fastvideo_inference.json"  # at the top of FastVideo's model folders
+GATE_LAYER = "to_gate_compress"  # the layer that sparse attention adds to each block
 USUAL_SPARSITY = 0.9  # the fraction of keys that sparse attention skips, if the model does not state it
 # Contract fields that change how the model must be computed, each with the only supported value. None means it must be absent.
-IMPLEMENTED = {"pdd_steps": None, "vsa_tile_size": 64, "transformer_component": "transformer", "guidance_scale": 1}
+SUPPORTED_VALUES = {"pdd_steps": None, "vsa_tile_size": 64, "transformer_component": "transformer", "guidance_scale": 1}
 
 
 class Distillation(BaseModel, frozen=True, populate_by_name=True):
@@ -39,10 +39,10 @@ FAST_H3_NAME = re.compile(r"^(?!.*dense).*fasth3", re.IGNORECASE)  # a sparse Fa
 FAST_H3_V2_NAME = re.compile(r"fasth3.*8[ _-]?step[ _-]?v2", re.IGNORECASE)
 
 
-def read_contract(file: Path) -> Distillation:
+def read_distillation(file: Path) -> Distillation:
     """Read a contract. Raises CheckpointError if it is invalid or unsupported."""
     contract = read_json(file)
-    if others := [f"{name} {shown(contract[name])}" for name, value in IMPLEMENTED.items() if contract.get(name) not in (None, value)]:
+    if others := [f"{name} {shown(contract[name])}" for name, value in SUPPORTED_VALUES.items() if contract.get(name) not in (None, value)]:
         raise CheckpointError(f"{file} has {' and '.join(others)}, which AIPROD does not implement; use other weights, such as FastH3 V2")
     try:
         return Distillation.model_validate(contract)
@@ -51,7 +51,7 @@ def read_contract(file: Path) -> Distillation:
         raise CheckpointError(f"{file} has {first['loc'][0]} {shown(first['input'])}: {first['msg']}", hint=repair_hint(file)) from error
 
 
-def read_name(file: Path) -> Distillation:
+def guess_distillation(file: Path) -> Distillation:
     """Infer the settings from the name of a single weights file."""
     if FAST_H3_V2_NAME.search(file.name):
         return FAST_H3_V2

@@ -9,24 +9,24 @@ from diffusers.modular_pipelines.echo.denoise import DEFAULT_ECHO_SIGMAS
 from torch import Tensor
 
 from aiprod_components.architectures.hf.networks import load_tokenizer
-from aiprod_components.architectures.modular.inputs import Inputs, ReadImages, Values
+from aiprod_components.architectures.modular.inputs import DecodedMedia, Inputs, Values
 from aiprod_components.calls import Sample
 
 
 class EchoInputs(Inputs):
-    """JoyAI-Echo's inputs. Each `of_*` method returns values under the names that the pipeline's steps ("blocks") expect."""
+    """JoyAI-Echo's inputs. Each `for_*` method returns values under the names that the pipeline's steps ("blocks") expect."""
 
     def load_text_parts(self, part: Callable[[str], Path], encoder: Any, *, device: torch.device) -> Values:
         return {"tokenizer": load_tokenizer(part("tokenizer"))}
 
-    def of_prompt(self, prompt: str) -> Values:
+    def for_prompt(self, prompt: str) -> Values:
         return {"prompt": prompt}
 
-    def of_images(self, images: ReadImages) -> Values:
+    def for_media(self, images: DecodedMedia) -> Values:
         # Echo calls reference images "memory images".
         return {"image": images.first, "memory_images": list(images.references)}
 
-    def of_sampling(self, call: Sample, encoded: Values) -> Values:
+    def for_sampling(self, call: Sample, encoded: Values) -> Values:
         return {"sigmas": DEFAULT_ECHO_SIGMAS, "frame_rate": call.video.frame_rate}
 
     def scale_pixels(self, pixels: Tensor) -> Tensor:

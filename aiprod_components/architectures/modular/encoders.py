@@ -1,7 +1,7 @@
 """Run the text encoder and VAE encoder stages of a modular pipeline, which turn a prompt and its media into the denoiser's inputs.
 
 Uploads are decoded on the CPU while a call is prepared. The pipeline steps ("blocks") that resize them run at that
-time too; `kinds.py` lists them under `PREPARING`.
+time too; `kinds.py` lists them under `PREPARING_STAGE`.
 """
 
 from collections.abc import Callable
@@ -16,10 +16,10 @@ from torch import Tensor
 
 from aiprod_components.architectures.modular.blocks import StageBlocks, shape_inputs
 from aiprod_components.architectures.modular.family import ModularFamily
-from aiprod_components.architectures.modular.inputs import ReadImages, ReadVideo, Values
-from aiprod_components.architectures.modular.kinds import PREPARING
+from aiprod_components.architectures.modular.inputs import DecodedMedia, DecodedVideo, Values
+from aiprod_components.architectures.modular.kinds import PREPARING_STAGE
 from aiprod_components.architectures.modular.networks import load_networks
-from aiprod_components.architectures.modular.references import AUDIOS, IMAGES, VIDEOS, References
+from aiprod_components.architectures.modular.references import AUDIOS_FIELD, IMAGES_FIELD, VIDEOS_FIELD, References
 from aiprod_components.calls import FLOAT32_BYTES, EncodePrompt
 from aiprod_components.calls.images import EncodeImages, EncodePromptWithImages, Images
 from aiprod_components.media.audio import STEREO, read_audio
@@ -31,7 +31,7 @@ from aiprod_components.tensors import TensorTree
 from aiprod_components.values import Footage, InputAudio
 
 Encode = EncodePrompt | EncodeImages
-Watch = Callable[[], None]  # called during long work; raises if the job is cancelled
+ReportProgress = Callable[[], None]  # called during long work; raises if the job is cancelled
 
 
 @dataclass(frozen=True)
@@ -54,7 +54,7 @@ class _Encoder:
         self._family = family
         self._inputs = family.kind.inputs.load()
         self._blocks = StageBlocks(family, stage, parts)
-        self._preparing = StageBlocks(family, PREPARING, {}) if PREPARING in family.kind.blocks else None
+        self._preparing = StageBlocks(family, PREPARING_STAGE, {}) if PREPARING_STAGE in family.kind.blocks else None
 
     def prepared_bytes(self, call: Encode) -> int:
         """Estimate the RAM that `prepare` takes, at 3 bytes per pixel."""
@@ -70,11 +70,11 @@ class _Encoder:
         return 3 * pixels + self._timed_bytes(references)
 
     def prepare(self, call: Encode, progress: Progress) -> PreparedImages:
-        given = self._inputs.of_prompt(cast(str, call.prompt)) if isinstance(call, EncodePrompt) else {}
+        given = self._inputs.for_prompt(cast(str, call.prompt)) if isinstance(call, EncodePrompt) else {}
         if (images := _images_of(call)) is None:
-            return PreparedImages(given | self._inputs.of_images(ReadImages()), {}, None)
+            return PreparedImages(given | self._inputs.for_media(DecodedMedia()), {}, None)
         read = self._read(images, partial(progress.advance, 0, 1))
-        given |= self._inputs.of_images(read) | shape_inputs(images.video)
+        given |= self._inputs.for_media(read) | shape_inputs(images.video)
         made = {} if self._preparing is None else self._inputs.prepare_media(self._preparing, given)
         first = None if read.first is None else cells_of(torch.from_numpy(np.array(read.first))[None])[0]
         return PreparedImages(given, made, first)
@@ -86,36 +86,36 @@ class _Encoder:
         outputs = {name: value for name, value in made.items() if name not in self._family.kind.unsent and _can_travel(value)}
         return TensorTree.of((list(prepared.given), outputs), picture=prepared.first)
 
-    def _read(self, images: Images, watch: Watch) -> ReadImages:
+    def _read(self, images: Images, watch: ReportProgress) -> DecodedMedia:
         def frame(given: Any) -> Image.Image:
             watch()
             return Image.fromarray(read_image(as_image(given), height=images.video.height, width=images.video.width)[0, 0])
 
         first, last = (None if each is None else frame(each) for each in (images.first, images.last))
         if (references := self._family.references_of(images)) is None:
-            return ReadImages(first, last, tuple(map(frame, images.references)))
+            return DecodedMedia(first, last, tuple(map(frame, images.references)))
         stills: list[Image.Image] = []
         for image in images.references:
             watch()
-            stills.append(Image.fromarray(read_whole_image(image, field=IMAGES)))
-        videos: list[ReadVideo] = []
+            stills.append(Image.fromarray(read_whole_image(image, field=IMAGES_FIELD)))
+        videos: list[DecodedVideo] = []
         for footage in references.videos:
             audio = self._read_audio(references, footage, watch) if references.seconds_of(footage) else None
-            videos.append(ReadVideo(self._read_frames(references, footage, watch), audio))
+            videos.append(DecodedVideo(self._read_frames(references, footage, watch), audio))
         audios = [self._read_audio(references, audio, watch) for audio in references.sounds]
-        return ReadImages(first, last, tuple(stills), tuple(videos), tuple(audios))
+        return DecodedMedia(first, last, tuple(stills), tuple(videos), tuple(audios))
 
     def _timed_bytes(self, references: References) -> int:
         """Count the bytes of the reference videos and audio that this stage reads."""
         raise NotImplementedError
 
-    def _read_frames(self, references: References, footage: Footage, watch: Watch) -> np.ndarray:
+    def _read_frames(self, references: References, footage: Footage, watch: ReportProgress) -> np.ndarray:
         raise NotImplementedError
 
-    def _read_audio(self, references: References, medium: Footage | InputAudio, watch: Watch) -> Tensor:
+    def _read_audio(self, references: References, medium: Footage | InputAudio, watch: ReportProgress) -> Tensor:
         raise NotImplementedError
 
-    def _encode(self, values: Values, watch: Watch) -> Values:
+    def _encode(self, values: Values, watch: ReportProgress) -> Values:
         raise NotImplementedError
 
 
@@ -130,17 +130,17 @@ class ModularPromptEncoder(_Encoder):
     def _timed_bytes(self, references: References) -> int:
         return 3 * sum(references.seen_shape_of(each).pixels for each in references.videos)
 
-    def _read_frames(self, references: References, footage: Footage, watch: Watch) -> np.ndarray:
+    def _read_frames(self, references: References, footage: Footage, watch: ReportProgress) -> np.ndarray:
         shape = references.shape_of(footage)
         frames = np.zeros((shape.num_frames, shape.height, shape.width, 3), np.uint8)  # pages that stay zero take no memory
-        seen = read_footage(footage, **vars(references.seen_shape_of(footage)), watch=watch, field=VIDEOS)
-        frames[:: references.rules.seen_every] = seen[0]
+        seen = read_footage(footage, **vars(references.seen_shape_of(footage)), watch=watch, field=VIDEOS_FIELD)
+        frames[:: references.rules.encoder_frame_stride] = seen[0]
         return frames
 
-    def _read_audio(self, references: References, medium: Footage | InputAudio, watch: Watch) -> Tensor:
+    def _read_audio(self, references: References, medium: Footage | InputAudio, watch: ReportProgress) -> Tensor:
         return torch.zeros(STEREO, 0)
 
-    def _encode(self, values: Values, watch: Watch) -> Values:
+    def _encode(self, values: Values, watch: ReportProgress) -> Values:
         return self._blocks.run(values)
 
 
@@ -152,16 +152,16 @@ class ModularVAEEncoder(_Encoder):
         samples = round(STEREO * references.audio_seconds * references.rules.sample_rate)
         return 3 * sum(references.shape_of(each).pixels for each in references.videos) + FLOAT32_BYTES * samples
 
-    def _read_frames(self, references: References, footage: Footage, watch: Watch) -> np.ndarray:
-        return read_footage(footage, **vars(references.shape_of(footage)), watch=watch, field=VIDEOS)[0]
+    def _read_frames(self, references: References, footage: Footage, watch: ReportProgress) -> np.ndarray:
+        return read_footage(footage, **vars(references.shape_of(footage)), watch=watch, field=VIDEOS_FIELD)[0]
 
-    def _read_audio(self, references: References, medium: Footage | InputAudio, watch: Watch) -> Tensor:
+    def _read_audio(self, references: References, medium: Footage | InputAudio, watch: ReportProgress) -> Tensor:
         rate = references.rules.sample_rate
         seconds = max(references.seconds_of(medium), 1 / rate)
-        field = VIDEOS if isinstance(medium, Footage) else AUDIOS
+        field = VIDEOS_FIELD if isinstance(medium, Footage) else AUDIOS_FIELD
         return torch.from_numpy(read_audio(medium, sample_rate=rate, start=0.0, seconds=seconds, watch=watch, field=field))
 
-    def _encode(self, values: Values, watch: Watch) -> Values:
+    def _encode(self, values: Values, watch: ReportProgress) -> Values:
         return self._inputs.encode_media(self._blocks, values, watch)
 
 

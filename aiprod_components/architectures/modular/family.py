@@ -15,17 +15,17 @@ from typing import TYPE_CHECKING, Any
 from aiprod_components.architectures.hf.family import FolderFamily
 from aiprod_components.architectures.hf.folder import HASHED_ENDINGS, describe_config
 from aiprod_components.architectures.hf.lora_reader import LibraryLoraReader
-from aiprod_components.architectures.hf.weights.single_header import FileForm
+from aiprod_components.architectures.hf.weights.single_header import FileAdapter
 from aiprod_components.architectures.modular import ARCHITECTURE
 from aiprod_components.architectures.modular.distillation import UNDISTILLED, Distillation
-from aiprod_components.architectures.modular.kinds import Kind, Workflow
+from aiprod_components.architectures.modular.kinds import ModelKind, Workflow
 from aiprod_components.architectures.modular.options import INTERLEAVED, ModularOptions
-from aiprod_components.architectures.modular.references import AUDIOS, IMAGES, VIDEOS, References
+from aiprod_components.architectures.modular.references import AUDIOS_FIELD, IMAGES_FIELD, VIDEOS_FIELD, References
 from aiprod_components.calls.images import Images
 from aiprod_components.errors import CheckpointError, InvalidRequestError
-from aiprod_components.families.components import Description
-from aiprod_components.families.division import Division
-from aiprod_components.families.fingerprint import Files, files_below, fingerprint_of
+from aiprod_components.families.components import NetworkDescription
+from aiprod_components.families.division import ParallelConfig
+from aiprod_components.families.fingerprint import NamedFiles, files_below, fingerprint_of
 from aiprod_components.hub.repositories import HubName, fetch_model
 from aiprod_components.lora.description import LoraFile
 from aiprod_components.lora.headers import Layout, Shapes, find_shape_mismatch
@@ -39,16 +39,16 @@ if TYPE_CHECKING:
     from aiprod_components.lora.files import Lora
 
 # The request fields that control guidance.
-GUIDANCE = ("negative_prompt", "guidance_scale", "guidance_scale_2", "guidance_interval", "guidance_reuse_after")
+GUIDANCE_FIELDS = ("negative_prompt", "guidance_scale", "guidance_scale_2", "guidance_interval", "guidance_reuse_after")
 # For each request field that these models do not support: the end of the error message, which follows the model's name.
-ABSENT = {
-    **dict.fromkeys(GUIDANCE, "was trained to do without guidance; leave it out"),
+UNSUPPORTED_FIELDS = {
+    **dict.fromkeys(GUIDANCE_FIELDS, "was trained to do without guidance; leave it out"),
     **dict.fromkeys(("sampler", "sigmas", "boundary_ratio"), "has its own sampler and schedule; leave it out"),
     **dict.fromkeys(("reference_video", "mask", "mask_video", "show_masked"), "does not edit a video; leave it out"),
     "image_strength": "keeps the picture as it is; leave it out",
 }
 TEXT_PARTS = ("text_encoder", "tokenizer")  # the parts that the option `text_model` supplies
-IN_FLOAT32 = ("audio_vae", "vocoder")  # the networks that compute in FP32 at every precision
+FLOAT32_NETWORKS = ("audio_vae", "vocoder")  # the networks that compute in FP32 at every precision
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -63,7 +63,7 @@ class ModularFamily(FolderFamily):
     architecture = ARCHITECTURE
 
     options: ModularOptions
-    kind: Kind
+    kind: ModelKind
     workflow: Workflow
     settings: Mapping[str, float]
     text_folder: Path | None = None
@@ -102,16 +102,18 @@ class ModularFamily(FolderFamily):
         return f"lora {lora.name!r} is, by its name, for the transformer of workflow {other}; name a model that is served with that"
 
     @property
-    def absent_fields(self) -> Mapping[str, str]:
+    def unsupported_fields(self) -> Mapping[str, str]:
         of_others = {
             field: f"takes it only when it is served with workflow: {name}; leave it out, or name such a model"
             for name, workflow in self.kind.workflows.items()
             for field in workflow.takes
             if field not in self.workflow.takes
         }
-        untaken = (field for field in (IMAGES, VIDEOS, AUDIOS) if field not in self.max_references)
+        untaken = (field for field in (IMAGES_FIELD, VIDEOS_FIELD, AUDIOS_FIELD) if field not in self.max_references)
         of_none = dict.fromkeys(untaken, "takes no such references; leave them out")
-        return {field: f"{self.name} {reason}" for field, reason in (ABSENT | dict(self.kind.absent) | of_none | of_others).items()}
+        return {
+            field: f"{self.name} {reason}" for field, reason in (UNSUPPORTED_FIELDS | dict(self.kind.absent) | of_none | of_others).items()
+        }
 
     @property
     def required_fields(self) -> frozenset[str]:
@@ -121,7 +123,7 @@ class ModularFamily(FolderFamily):
     def max_references(self) -> Mapping[str, int]:
         if self.kind.references is not None:
             return self.kind.references.max_by_field
-        return {IMAGES: self.kind.memory_images} if self.kind.memory_images else {}
+        return {IMAGES_FIELD: self.kind.memory_images} if self.kind.memory_images else {}
 
     @property
     def crops_references(self) -> bool:
@@ -133,9 +135,11 @@ class ModularFamily(FolderFamily):
         return None if rules is None else References(images, rules.with_settings(self.settings), self.grid)
 
     def check_images(self, images: Images) -> None:
-        if IMAGES in self.required_fields and not images.references and not images.videos:
+        if IMAGES_FIELD in self.required_fields and not images.references and not images.videos:
             lack = "sounds alone are not enough" if images.sounds else "there is none"
-            raise InvalidRequestError(f"{self.name} needs a picture or a video, and {lack}; send {IMAGES} or {VIDEOS}", field=IMAGES)
+            raise InvalidRequestError(
+                f"{self.name} needs a picture or a video, and {lack}; send {IMAGES_FIELD} or {VIDEOS_FIELD}", field=IMAGES_FIELD
+            )
         if references := self.references_of(images):
             references.check(max_tokens=self.options.max_reference_tokens)
 
@@ -159,19 +163,19 @@ class ModularFamily(FolderFamily):
 
     @property
     def can_skip_passes(self) -> bool:
-        return self.kind.tuning is not None
+        return self.kind.speedups is not None
 
     @property
-    def tiny_latents(self) -> TinyLatents | None:
-        return self.kind.tiny_latents
+    def tiny_decoder_format(self) -> TinyLatents | None:
+        return self.kind.tiny_decoder_format
 
     @property
-    def division(self) -> Division:
+    def parallelism(self) -> ParallelConfig:
         (transformer,) = self.networks_of("denoiser")
-        return Division(heads=describe_config(self.part(transformer)).get("num_attention_heads", 0))
+        return ParallelConfig(heads=describe_config(self.part(transformer)).get("num_attention_heads", 0))
 
     def sharing_error(self, stage: str) -> str | None:
-        if stage in ("denoiser", "vae_decoder") and self.kind.tuning is None:
+        if stage in ("denoiser", "vae_decoder") and self.kind.speedups is None:
             work = "tokens" if stage == "denoiser" else "tiles"
             return f"ranks cannot divide the {work} of {self.kind.title}; leave placement_group_bundles out"
         if stage == "denoiser" and self.options.cache:  # ranks that round differently could decide differently
@@ -200,7 +204,7 @@ class ModularFamily(FolderFamily):
         return None if self.kind.text_tokens is None else (str(self.part("tokenizer")), self.kind.text_tokens)
 
     def _is_apart(self, name: str) -> bool:
-        return self.text_folder is not None and name in TEXT_PARTS and name not in self.replaced
+        return self.text_folder is not None and name in TEXT_PARTS and name not in self.replaced_folders
 
     def part(self, name: str) -> Path:
         return self.text_folder if self.text_folder and self._is_apart(name) else super().part(name)
@@ -208,9 +212,9 @@ class ModularFamily(FolderFamily):
     def hub_of(self, network: str) -> HubName | None:
         return self.text_hub if self._is_apart(network) else super().hub_of(network)
 
-    def describe(self, name: str, folder: Path | None) -> Description:
+    def describe(self, name: str, folder: Path | None) -> NetworkDescription:
         if self._is_apart(name) and folder == self.folder:
-            return Description(describe_config(self.part(name)), self.shapes(name))
+            return NetworkDescription(describe_config(self.part(name)), self.shapes(name))
         return super().describe(name, folder)
 
     def _fetch(self, hub: HubName, *parts: str) -> None:
@@ -219,17 +223,17 @@ class ModularFamily(FolderFamily):
         else:
             super()._fetch(hub, *parts)
 
-    def _own_files(self) -> Files:
+    def _own_files(self) -> NamedFiles:
         here = self.text_folder if self.text_hub is None else None
         return [*super()._own_files(), *files_below("text_model", here, *HASHED_ENDINGS)]
 
     def single_file(self, name: str) -> str | None:
         """Let the option `transformer` replace the workflow's, whatever that is called."""
-        is_served = name in self.networks_of("denoiser") and name not in self.replaced
+        is_served = name in self.networks_of("denoiser") and name not in self.replaced_folders
         return super().single_file("transformer" if is_served else name)
 
-    def form_of(self, name: str) -> FileForm | None:
-        forms = self.kind.file_forms
+    def file_adapter_of(self, name: str) -> FileAdapter | None:
+        forms = self.kind.file_adapters
         if forms is None:
             return None
         return forms.load()(name, is_interleaved=self.options.qkv_layout == INTERLEAVED, drops_gates=self.options.sparsity == 0)
@@ -267,7 +271,7 @@ class ModularFamily(FolderFamily):
     def dtype_of(self, name: str) -> "torch.dtype":
         import torch
 
-        return torch.float32 if name in IN_FLOAT32 else self.options.dtype
+        return torch.float32 if name in FLOAT32_NETWORKS else self.options.dtype
 
     def count_weights(self, name: str) -> int:
         """Count only the weights that a stage keeps."""

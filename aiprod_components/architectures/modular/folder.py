@@ -10,9 +10,16 @@ from pathlib import Path
 
 from aiprod_components.architectures.hf.family import check_packages, check_single_files
 from aiprod_components.architectures.hf.folder import check_tokenizer, check_weights, open_weights, read_json, shapes_of
-from aiprod_components.architectures.hf.hub_folder import fetch_beside, fetch_index, open_folder, title_of
-from aiprod_components.architectures.hf.unserved import MODULAR_INDEX, modular_error, names_modular
-from aiprod_components.architectures.modular.distillation import CONTRACT, GATE, UNDISTILLED, USUAL_SPARSITY, read_contract, read_name
+from aiprod_components.architectures.hf.hub_folder import fetch_index, fetch_top_level_file, open_folder, title_of
+from aiprod_components.architectures.hf.unserved import MODULAR_INDEX, is_modular_index, modular_error
+from aiprod_components.architectures.modular.distillation import (
+    GATE_LAYER,
+    SETTINGS_FILE,
+    UNDISTILLED,
+    USUAL_SPARSITY,
+    guess_distillation,
+    read_distillation,
+)
 from aiprod_components.architectures.modular.family import ModularFamily
 from aiprod_components.architectures.modular.kinds import KINDS
 from aiprod_components.architectures.modular.options import STACKED, ModularOptions
@@ -31,7 +38,7 @@ def make(name: str, weights: str, options: ModularOptions) -> ModularFamily:
     """
     check_packages(f"model {name}")
     file = fetch_index(weights)
-    if file is None or not names_modular(file, index := read_json(file)):
+    if file is None or not is_modular_index(file, index := read_json(file)):
         raise CheckpointError(f"{weights} has no {MODULAR_INDEX}; name the folder of {name} in the layout of diffusers")
     if (kind := KINDS.get(str(index.get("_class_name")))) is None:
         raise modular_error(weights, index, served=KINDS)
@@ -39,8 +46,8 @@ def make(name: str, weights: str, options: ModularOptions) -> ModularFamily:
     workflow = options.workflow or next(iter(kind.workflows))
     if workflow not in kind.workflows:
         raise ConfigError(f"workflow {workflow!r} is unknown; it is one of {', '.join(kind.workflows)}")
-    # Only models with a `tuning` (see `passes.py`) can skip blocks.
-    if options.cache and kind.tuning is None:
+    # Only models with a `speedups` (see `passes.py`) can skip blocks.
+    if options.cache and kind.speedups is None:
         raise ConfigError(f"cache cannot skip the blocks of {kind.title}; leave it out")
     folder, hub = open_folder(weights, takes_modular=True)
     text_folder = None if options.text_model is None else fetch_folder(options.text_model, with_weights=False)
@@ -92,10 +99,10 @@ def _as_trained(family: ModularFamily, weights: str) -> ModularFamily:
         file = Path(options.transformer.partition("@")[0] if is_named(options.transformer) else options.transformer)
         if options.workflow is None and (other := family.other_workflow(file)):
             raise ConfigError(f"transformer {file} is, by its name, for workflow {other}; add workflow: {other}")
-        distillation = read_name(file)
+        distillation = guess_distillation(file)
     else:
-        contract = fetch_beside(weights, CONTRACT)
-        distillation = UNDISTILLED if contract is None else read_contract(contract)
+        contract = fetch_top_level_file(weights, SETTINGS_FILE)
+        distillation = UNDISTILLED if contract is None else read_distillation(contract)
     return replace(family, distillation=distillation, sparsity=_sparsity_of(family, trained=distillation.sparsity))
 
 
@@ -112,10 +119,12 @@ def _sparsity_of(family: ModularFamily, *, trained: float | None) -> float:
     if family.hub_of(name) is not None if file is None else is_named(file):
         return trained or 0.0
     keys = shapes_of(family.part(name)) if file is None else open_weights(Path(file)).entries
-    if not any(GATE in key for key in keys):
+    if not any(GATE_LAYER in key for key in keys):
         if trained:
             log.warning(
-                "%s looks like a FastH3, but lacks %s and runs dense; set sparsity: 0 if that is meant", file or family.part(name), GATE
+                "%s looks like a FastH3, but lacks %s and runs dense; set sparsity: 0 if that is meant",
+                file or family.part(name),
+                GATE_LAYER,
             )
         return 0.0
     return USUAL_SPARSITY if trained is None else trained

@@ -13,12 +13,12 @@ from aiprod_components.architectures.hf.fused_blocks import FusedBlock, Residual
 from aiprod_components.architectures.hf.tiled_attention import TiledAttention
 from aiprod_components.architectures.hf.token_shards import Rotation, Shards
 from aiprod_components.architectures.modular.inputs import Values
-from aiprod_components.architectures.modular.passes import Tuning
+from aiprod_components.architectures.modular.passes import Speedups
 from aiprod_components.kernels.tokens import Norm, normalize_heads_and_rotate, swiglu
 
 
-class H3Tuning:
-    """MiniMax-H3's speed-ups. The protocol `Tuning` in `passes.py` describes each method."""
+class H3Speedups:
+    """MiniMax-H3's speed-ups. The protocol `Speedups` in `passes.py` describes each method."""
 
     def fuse_blocks(self, transformer: Any) -> None:
         for block in transformer.transformer_blocks:
@@ -45,7 +45,7 @@ class H3Tuning:
     def shard_attention(self, block: Any, shards: Shards) -> None:
         block.attn.set_processor(H3Attention(shards, backend=block.attn.processor._attention_backend))
 
-    def own_arguments(self, shards: Shards, arguments: tuple[Any, ...]) -> tuple[Any, ...]:
+    def shard_arguments(self, shards: Shards, arguments: tuple[Any, ...]) -> tuple[Any, ...]:
         """Return a block's other arguments, with the per-token ones (`groups` and RoPE) cut to this rank's shard."""
         time, groups, rotation = arguments
         return time, shards.of(groups, dim=0), tuple(shards.of(part, dim=0) for part in rotation)
@@ -93,4 +93,4 @@ class H3Attention:
         return dispatch_attention_fn(query, key, value, backend=self._attention_backend).to(query.dtype)
 
 
-TUNING: Tuning = H3Tuning()
+SPEEDUPS: Speedups = H3Speedups()

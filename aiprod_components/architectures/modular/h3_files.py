@@ -7,16 +7,19 @@ import torch
 from einops import rearrange
 from torch import Tensor, nn
 
-from aiprod_components.architectures.hf.weights.single_header import FileForm, Shapes
-from aiprod_components.architectures.modular.distillation import GATE
+from aiprod_components.architectures.hf.weights.single_header import FileAdapter, Shapes
+from aiprod_components.architectures.modular.distillation import GATE_LAYER
 from aiprod_components.architectures.modular.h3_pruned import prune
 from aiprod_components.errors import CheckpointError
 from aiprod_components.lora.layers import rename
 
 Tensors = dict[str, Any]  # lazy tensors by name
 
-TABLE, OWN_TABLE = "adaln_t_table", "time_embedder.table"  # the timestep table of a pruned file (see `h3_pruned.py`), and our name for it
-READ_LAYERS = 50  # H3 uses the text encoder's hidden state after this many layers, without a final norm
+FILE_TABLE_KEY, NETWORK_TABLE_KEY = (
+    "adaln_t_table",
+    "time_embedder.table",
+)  # the timestep table of a pruned file (see `h3_pruned.py`), and our name for it
+USED_ENCODER_LAYERS = 50  # H3 uses the text encoder's hidden state after this many layers, without a final norm
 # Regex replacements from ComfyUI's tensor names to those of the libraries: for the text encoder, and for the VAE.
 ENCODER_NAMES = {r"^model\.(?=embed_tokens\.|layers\.)": "model.language_model.", r"^visual\.": "model.visual."}
 VAE_NAMES = {
@@ -28,26 +31,26 @@ VAE_NAMES = {
     r"\.ff\.w1\.": ".ff.net.0.proj.",
     r"\.ff\.w2\.": ".ff.net.2.",
 }
-STATISTICS = ("latents_mean", "latents_std")  # tensors in ComfyUI's VAE files that diffusers has in the config
-ROUNDING = 2**-8  # tolerance for latent statistics that were stored in BF16
+LATENT_STATISTICS = ("latents_mean", "latents_std")  # tensors in ComfyUI's VAE files that diffusers has in the config
+BFLOAT16_TOLERANCE = 2**-8  # tolerance for latent statistics that were stored in BF16
 
 
 def _prune_by_table(transformer: Any, shapes: Shapes) -> None:
     """Give the transformer the layers of a pruned checkpoint, if the file has a timestep table."""
-    table = shapes.get(TABLE, ())
+    table = shapes.get(FILE_TABLE_KEY, ())
     if len(table) == 2 and table[0] > 1:
         prune(transformer, points=table[0], rank=table[1])
 
 
-def _name_table(transformer: Any, tensors: Tensors, file: Path) -> Tensors:
+def _rename_table(transformer: Any, tensors: Tensors, file: Path) -> Tensors:
     """Rename only the timestep table, which diffusers' renaming would refuse."""
-    return {OWN_TABLE if key == TABLE else key: tensor for key, tensor in tensors.items()}
+    return {NETWORK_TABLE_KEY if key == FILE_TABLE_KEY else key: tensor for key, tensor in tensors.items()}
 
 
 def _stack_heads(transformer: Any, tensors: Tensors, file: Path) -> Tensors:
     """Rename the timestep table, and reorder `qkv_proj` rows that are interleaved by head into all q, then all k, then all v."""
     heads = transformer.config.num_attention_heads
-    named = _name_table(transformer, tensors, file)
+    named = _rename_table(transformer, tensors, file)
     for key, tensor in named.items():
         if key.endswith(".qkv_proj.weight") and tensor.ndim and len(tensor) % (3 * heads) == 0:
             named[key] = tensor.index_select(0, _rows_by_kind(len(tensor), heads).flatten())
@@ -57,12 +60,12 @@ def _stack_heads(transformer: Any, tensors: Tensors, file: Path) -> Tensors:
 def _truncate_encoder(encoder: Any, shapes: Shapes) -> None:
     """Cut the language model to the layers that ComfyUI's files have. Without the final norm, its output is what H3 uses."""
     language_model = encoder.model.language_model
-    del language_model.layers[READ_LAYERS:]
+    del language_model.layers[USED_ENCODER_LAYERS:]
     language_model.norm = nn.Identity()
     encoder.lm_head = nn.Identity()
 
 
-def _name_encoder(encoder: Any, tensors: Tensors, file: Path) -> Tensors:
+def _rename_encoder(encoder: Any, tensors: Tensors, file: Path) -> Tensors:
     return {rename(key, ENCODER_NAMES): tensor for key, tensor in tensors.items()}
 
 
@@ -100,28 +103,28 @@ def _fold_weight_norms(vae: nn.Module, shapes: Shapes) -> None:
 
 def _drop_statistics(vae: Any, tensors: Tensors, file: Path) -> Tensors:
     """Return all but the latents' statistics, which the blocks take from the config. Raises CheckpointError if they differ."""
-    for name in tensors.keys() & STATISTICS:
+    for name in tensors.keys() & LATENT_STATISTICS:
         stored = tensors[name].read().float().flatten()
         expected = torch.tensor(vae.config[name], dtype=torch.float32)
-        if stored.shape != expected.shape or not torch.allclose(stored, expected, rtol=ROUNDING):
+        if stored.shape != expected.shape or not torch.allclose(stored, expected, rtol=BFLOAT16_TOLERANCE):
             raise CheckpointError(f"{file} has another {name} than this part's config.json; name the file of this VAE, or leave it out")
-    return {key: tensor for key, tensor in tensors.items() if key not in STATISTICS}
+    return {key: tensor for key, tensor in tensors.items() if key not in LATENT_STATISTICS}
 
 
-_LATER_LAYERS = "|".join(map(str, range(READ_LAYERS, 64)))
+_LATER_LAYERS = "|".join(map(str, range(USED_ENCODER_LAYERS, 64)))
 FORMS = {
-    "text_encoder": FileForm(
+    "text_encoder": FileAdapter(
         _truncate_encoder,
-        _name_encoder,
+        _rename_encoder,
         unused=rf"^(lm_head|model\.(language_model\.)?(norm|layers\.({_LATER_LAYERS})))\.",
     ),
-    "vae": FileForm(rename=_name_vae, unused=r"^decoder\.mask_token$"),
-    "audio_vae": FileForm(_fold_weight_norms, _drop_statistics),
+    "vae": FileAdapter(rename=_name_vae, unused=r"^decoder\.mask_token$"),
+    "audio_vae": FileAdapter(_fold_weight_norms, _drop_statistics),
 }
 
 
-def form_of(name: str, *, is_interleaved: bool, drops_gates: bool) -> FileForm | None:
+def file_adapter_of(name: str, *, is_interleaved: bool, drops_gates: bool) -> FileAdapter | None:
     """Return the form of a network's single files."""
     if not name.startswith("transformer"):
         return FORMS.get(name)
-    return FileForm(_prune_by_table, _stack_heads if is_interleaved else _name_table, unused=GATE if drops_gates else None)
+    return FileAdapter(_prune_by_table, _stack_heads if is_interleaved else _rename_table, unused=GATE_LAYER if drops_gates else None)

@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 
 from torch import Tensor, nn
 
-from aiprod_components.architectures.modular.distillation import GATE
+from aiprod_components.architectures.modular.distillation import GATE_LAYER
 from aiprod_components.errors import CheckpointError
 
 T = TypeVar("T", bound=Tensor)
@@ -33,8 +33,8 @@ class Gates:
         for number, block in enumerate(network.transformer_blocks if self.is_sparse else ()):
             like = block.attn.to_q
             gate = nn.Linear(like.in_features, like.out_features, bias=False, device="meta", dtype=like.weight.dtype)
-            block.attn.add_module(GATE, gate.eval().requires_grad_(False))
-            shapes[f"transformer_blocks.{number}.attn.{GATE}.weight"] = tuple(gate.weight.shape)
+            block.attn.add_module(GATE_LAYER, gate.eval().requires_grad_(False))
+            shapes[f"transformer_blocks.{number}.attn.{GATE_LAYER}.weight"] = tuple(gate.weight.shape)
         return shapes
 
     def fit(self, network: nn.Module, stored: Mapping[str, T]) -> dict[str, T]:
@@ -43,7 +43,7 @@ class Gates:
         Raises CheckpointError if a needed gate is missing, or if the checkpoint's gates would be dropped without
         `may_drop`.
         """
-        if not self.is_sparse and not self.may_drop and any(GATE in key for key in stored):
+        if not self.is_sparse and not self.may_drop and any(GATE_LAYER in key for key in stored):
             raise CheckpointError(f"{self.source} is trained for sparse attention; set its published sparsity, such as 0.9, or 0 for dense")
         added = self.add_to(network)
         for key, shape in added.items():
@@ -52,4 +52,4 @@ class Gates:
                     f"sparse attention needs {key} of {shape[0]}x{shape[1]}, which {self.source} lacks; "
                     "name the weights of a FastH3, or set sparsity: 0"
                 )
-        return {key: tensor for key, tensor in stored.items() if key in added or GATE not in key}
+        return {key: tensor for key, tensor in stored.items() if key in added or GATE_LAYER not in key}

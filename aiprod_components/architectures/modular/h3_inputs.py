@@ -12,16 +12,16 @@ from transformers.utils.constants import IMAGENET_DEFAULT_MEAN, IMAGENET_DEFAULT
 
 from aiprod_components.architectures.hf.networks import load_errors, load_tokenizer
 from aiprod_components.architectures.modular.h3_clips import encode_reference
-from aiprod_components.architectures.modular.inputs import Blocks, Inputs, ReadImages, Values
+from aiprod_components.architectures.modular.inputs import Blocks, DecodedMedia, Inputs, Values
 from aiprod_components.architectures.modular.qwen_vision import IMAGE_TOKEN, VIDEO_TOKEN, VisionProcessor
 from aiprod_components.calls import Sample
 from aiprod_components.errors import InvalidRequestError
 
-READ_STATE = 50  # the index of the text encoder's hidden state that H3 reads
+USED_HIDDEN_STATE = 50  # the index of the text encoder's hidden state that H3 reads
 
 
 class H3Inputs(Inputs):
-    """MiniMax-H3's inputs. Each `of_*` method returns values under the names that the pipeline's steps ("blocks") expect."""
+    """MiniMax-H3's inputs. Each `for_*` method returns values under the names that the pipeline's steps ("blocks") expect."""
 
     def load_text_parts(self, part: Callable[[str], Path], encoder: Any, *, device: torch.device) -> Values:
         tokenizer = load_tokenizer(part("tokenizer"))
@@ -31,13 +31,13 @@ class H3Inputs(Inputs):
         encoder.base_model.language_model.register_forward_pre_hook(_keep_one_state, with_kwargs=True)
         return {"tokenizer": tokenizer, "processor": processor}
 
-    def of_prompt(self, prompt: str) -> Values:
+    def for_prompt(self, prompt: str) -> Values:
         if token := next((each for each in (IMAGE_TOKEN, VIDEO_TOKEN) if each in prompt), None):
             way_out = "name a picture as <Picture 1>, and a video as <Video 1>"
             raise InvalidRequestError(f"prompt has {token}, which the model reserves; {way_out}", field="prompt")
         return {"prompt": prompt}
 
-    def of_images(self, images: ReadImages) -> Values:
+    def for_media(self, images: DecodedMedia) -> Values:
         references = [
             *map(MiniMaxH3ImageReference, images.references),
             *(MiniMaxH3VideoReference(each.frames, audio=each.sound) for each in images.videos),
@@ -79,7 +79,7 @@ class H3Inputs(Inputs):
         ]
         return made | {"reference_kinds": [(each.kind, each.has_audio) for each in references]}
 
-    def of_sampling(self, call: Sample, encoded: Values) -> Values:
+    def for_sampling(self, call: Sample, encoded: Values) -> Values:
         references = [_empty_reference(*each) for each in encoded.get("reference_kinds", ())]
         levels = call.num_inference_steps + 1  # H3 counts the final 0 too
         return {"num_inference_steps": levels, "normalized_references": references}
@@ -100,7 +100,7 @@ def _empty_reference(kind: str, has_audio: bool) -> object:
 
 def _keep_one_state(_: nn.Module, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
     """Have transformers keep only the state that is read. All 52 take 0.5 MB a token, which is 35 GB for nine images."""
-    return args, kwargs | {"output_hidden_states": [READ_STATE]}
+    return args, kwargs | {"output_hidden_states": [USED_HIDDEN_STATE]}
 
 
 INPUTS: Inputs = H3Inputs()

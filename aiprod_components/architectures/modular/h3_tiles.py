@@ -14,7 +14,7 @@ import torch
 from jaxtyping import Float
 from torch import Tensor
 
-TILES_AT_ONCE = 7  # tiles per batch: one row at 1344x768, which keeps a B200 busy for longer than the launches take
+TILES_PER_BATCH = 7  # tiles per batch: one row at 1344x768, which keeps a B200 busy for longer than the launches take
 
 Clip = Float[Tensor, "1 C T H W"]
 DecodeTiles = Callable[[Float[Tensor, "N C T h w"]], Sequence[Clip]]  # decodes a batch of latent tiles to pixels
@@ -31,16 +31,16 @@ class Axis(NamedTuple):
         return list(accumulate((self.size - overlap for overlap in self.overlaps), initial=0))
 
 
-def lay_tiles(vae: Any, *, height: int, width: int) -> tuple[Axis, Axis]:
+def lay_out_tiles(vae: Any, *, height: int, width: int) -> tuple[Axis, Axis]:
     """Return the rows and the columns of tiles for frames of this size."""
     unit = vae.spatial_compression_ratio
     return (
-        _lay_axis(height, size=vae.tile_sample_min_height, min_overlap=vae.tile_sample_min_overlap_height, unit=unit),
-        _lay_axis(width, size=vae.tile_sample_min_width, min_overlap=vae.tile_sample_min_overlap_width, unit=unit),
+        _lay_out_axis(height, size=vae.tile_sample_min_height, min_overlap=vae.tile_sample_min_overlap_height, unit=unit),
+        _lay_out_axis(width, size=vae.tile_sample_min_width, min_overlap=vae.tile_sample_min_overlap_width, unit=unit),
     )
 
 
-def _lay_axis(length: int, *, size: int, min_overlap: int, unit: int) -> Axis:
+def _lay_out_axis(length: int, *, size: int, min_overlap: int, unit: int) -> Axis:
     """Cover `length` pixels with the fewest tiles of `size`. `unit` is the pixels per latent.
 
     The tiles usually cover more than needed. That excess is spread over the overlaps in whole latents: each overlap
@@ -63,7 +63,7 @@ def decode_in_batches(vae: Any, tiles: Float[Tensor, "N C T h w"], *, at_once: i
 
 def decode_clip(vae: Any, latents: Clip, decode_tiles: DecodeTiles) -> Clip:
     unit = vae.spatial_compression_ratio
-    rows, columns = lay_tiles(vae, height=unit * latents.shape[3], width=unit * latents.shape[4])
+    rows, columns = lay_out_tiles(vae, height=unit * latents.shape[3], width=unit * latents.shape[4])
     windows = ([slice(start // unit, (start + axis.size) // unit) for start in axis.starts] for axis in (rows, columns))
     tiles = decode_tiles(torch.cat([latents[..., down, across] for down, across in product(*windows)]))
     return _join(tiles, rows, columns)

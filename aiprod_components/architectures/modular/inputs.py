@@ -20,7 +20,7 @@ Values = dict[str, Any]  # inputs and outputs of blocks, by the names that they 
 
 
 @dataclass(frozen=True)
-class ReadVideo:
+class DecodedVideo:
     """A decoded reference video, with its stereo audio if it has any."""
 
     frames: UInt8[np.ndarray, "T H W 3"]
@@ -28,7 +28,7 @@ class ReadVideo:
 
 
 @dataclass(frozen=True)
-class ReadImages:
+class DecodedMedia:
     """A request's decoded media.
 
     The first and last frame have the output video's size, and reference images their own. Reference videos and audio
@@ -39,7 +39,7 @@ class ReadImages:
     first: Image | None = None
     last: Image | None = None
     references: tuple[Image, ...] = ()
-    videos: tuple[ReadVideo, ...] = ()
+    videos: tuple[DecodedVideo, ...] = ()
     sounds: tuple[Float[Tensor, "2 N"], ...] = ()
 
 
@@ -62,11 +62,11 @@ class Inputs(Protocol):
         """
         ...
 
-    def of_prompt(self, prompt: str) -> Values:
+    def for_prompt(self, prompt: str) -> Values:
         """Return the inputs for a prompt. Raises InvalidRequestError."""
         ...
 
-    def of_images(self, images: ReadImages) -> Values:
+    def for_media(self, images: DecodedMedia) -> Values:
         """Return the inputs of both encoders. Their names choose the blocks of the denoiser too."""
         ...
 
@@ -78,7 +78,7 @@ class Inputs(Protocol):
         """Return what the VAE encoder's blocks make. Long work calls `watch`, which raises when it is cancelled."""
         return blocks.run(values)
 
-    def of_sampling(self, call: Sample, encoded: Values) -> Values:
+    def for_sampling(self, call: Sample, encoded: Values) -> Values:
         """Return what the denoiser's blocks need beside the shape, the generator and the encoders' tensors."""
         ...
 

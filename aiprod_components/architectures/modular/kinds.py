@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from aiprod_components.architectures.hf.original_names import NO_OTHER_NAMES, OriginalNames
 from aiprod_components.architectures.modular.loops import EulerLoop, Loop, RenoisingLoop
-from aiprod_components.architectures.modular.references import AUDIOS, IMAGES, VIDEOS, ReferenceRules
+from aiprod_components.architectures.modular.references import AUDIOS_FIELD, IMAGES_FIELD, VIDEOS_FIELD, ReferenceRules
 from aiprod_components.families.architecture import Lazy
 from aiprod_components.families.limits import Limits
 from aiprod_components.hub.licences import JOYAI_ECHO, MINIMAX_H3, Licence
@@ -17,12 +17,12 @@ from aiprod_components.models.tiny_decoder_file import TinyLatents
 from aiprod_components.values import ClipGrid, LatentGrid, VideoShape
 
 if TYPE_CHECKING:
-    from aiprod_components.architectures.hf.weights.single_header import FileForm
+    from aiprod_components.architectures.hf.weights.single_header import FileAdapter
     from aiprod_components.architectures.modular.decoding_modes import Decoding
     from aiprod_components.architectures.modular.inputs import Inputs
-    from aiprod_components.architectures.modular.passes import Tuning
+    from aiprod_components.architectures.modular.passes import Speedups
 
-PREPARING = "preparing"  # a pseudo-stage: the blocks that resize a call's media on the CPU, before each encoder's own blocks
+PREPARING_STAGE = "preparing"  # a pseudo-stage: the blocks that resize a call's media on the CPU, before each encoder's own blocks
 
 
 @dataclass(frozen=True)
@@ -41,7 +41,7 @@ class Workflow:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Kind:
+class ModelKind:
     """A model with one denoising loop, in which each step is one pass through its transformer.
 
     - `pipeline`: its class in diffusers, as its index names it.
@@ -51,8 +51,8 @@ class Kind:
     - `loop`: how to run its loop one step at a time.
     - `decoding`: how to decode its latents to frames.
     - `sample_rate`: the sample rate of the audio that it generates.
-    - `tuning`: its speed-ups (see `passes.py`). Without them, it can neither use several ranks nor skip steps.
-    - `tiny_latents`: its latent format, for a tiny preview decoder.
+    - `speedups`: its speed-ups (see `passes.py`). Without them, it can neither use several ranks nor skip steps.
+    - `tiny_decoder_format`: its latent format, for a tiny preview decoder.
     - `workflows`: the ways to serve it. The first is the default.
     - `configs`: values that the parts' configs must have. For example, a stage's blocks assume the compression ratios
       of a VAE that only other stages load.
@@ -65,7 +65,7 @@ class Kind:
     - `text_tokens`: how many tokens of a prompt it reads, if not all.
     - `prompt_form`: the name of the structured format that its prompts should have.
     - `original_names`: how its original code, and so most LoRAs, name the transformer's layers.
-    - `file_forms`: a function that returns how a network's single files differ from its class.
+    - `file_adapters`: a function that returns how a network's single files differ from its class.
     - `has_sparse_versions`: whether its transformer may be trained for sparse attention.
     - `memory_factor`: corrects the memory estimate of `count_token_bytes` to what `aiprod fit` counts for a pass.
     """
@@ -84,7 +84,7 @@ class Kind:
     workflows: Mapping[str, Workflow]
     configs: Mapping[str, Mapping[str, Any]]
     unused: Mapping[str, str]
-    file_forms: "Lazy[Callable[..., FileForm | None]] | None" = None
+    file_adapters: "Lazy[Callable[..., FileAdapter | None]] | None" = None
     has_sparse_versions: bool = False
     grid: LatentGrid
     limits: Limits
@@ -101,8 +101,8 @@ class Kind:
     float8_fractions: Mapping[str, float]
     offload_fractions: Mapping[str, float] = field(default_factory=dict[str, float])
     precomputed: str | None = None  # a substring of the names of the weights that `offload: conditioning` leaves in RAM
-    tuning: "Lazy[Tuning] | None" = None
-    tiny_latents: TinyLatents | None = None
+    speedups: "Lazy[Speedups] | None" = None
+    tiny_decoder_format: TinyLatents | None = None
 
 
 H3_NAMES = OriginalNames(
@@ -127,7 +127,7 @@ H3_NAMES = OriginalNames(
 )
 H3_STAGES = {"text_encoder": ("text_encoder",), "audio_decoder": ("audio_vae",), "vae_decoder": ("vae",)}
 H3_TRANSFORMERS = ("transformer", "transformer_ref")
-H3 = Kind(
+H3 = ModelKind(
     title="MiniMax H3",
     licence=MINIMAX_H3,
     pipeline="MiniMaxH3ModularPipeline",
@@ -145,7 +145,7 @@ H3 = Kind(
         "audio_scheduler": "scheduler_config.json",
     },
     blocks={
-        PREPARING: ("before_encode",),
+        PREPARING_STAGE: ("before_encode",),
         "text_encoder": ("text_encoder",),
         "vae_encoder": ("vae_encoder",),
         "denoiser": ("denoise",),
@@ -163,8 +163,8 @@ H3 = Kind(
         ),
         "ref2va": Workflow(
             H3_STAGES | {"vae_encoder": ("vae", "audio_vae"), "denoiser": ("transformer_ref",)},
-            takes=(IMAGES, VIDEOS, AUDIOS),
-            needs=(IMAGES,),  # or videos
+            takes=(IMAGES_FIELD, VIDEOS_FIELD, AUDIOS_FIELD),
+            needs=(IMAGES_FIELD,),  # or videos
             named=r"ref2va?|omni[ _-]?ref",
         ),
     },
@@ -182,7 +182,7 @@ H3 = Kind(
     },
     # H3 reads what enters layer 50 of 64. That layer stays, since the last state is normalized.
     unused={"text_encoder": r"lm_head|model\.language_model\.layers\.(5[1-9]|6\d)"},
-    file_forms=Lazy(f"{__package__}.h3_files:form_of"),
+    file_adapters=Lazy(f"{__package__}.h3_files:file_adapter_of"),
     has_sparse_versions=True,
     grid=ClipGrid(time=17, space=32, channels=96, audio_rate=80.0, clip_latents=5, rest_frames=5, rest_latents=2),
     limits=Limits(
@@ -197,13 +197,13 @@ H3 = Kind(
     video=VideoShape(124, 768, 1344, 24.0),
     steps=49,
     references=ReferenceRules(
-        max_by_field={IMAGES: 9, VIDEOS: 3, AUDIOS: 3},
-        max_in_all=12,
+        max_by_field={IMAGES_FIELD: 9, VIDEOS_FIELD: 3, AUDIOS_FIELD: 3},
+        max_total=12,
         widest=4,
         image_tokens=64 * 114,  # 16:9 at a short side of 2048
         canvas_short_edge=768,
         canvas_max_pixels=768 * 1344,
-        seen_every=12,
+        encoder_frame_stride=12,
         sample_rate=32_000,
         trained_seconds=(2.0, 15.0),
     ),
@@ -212,10 +212,10 @@ H3 = Kind(
     memory_factor=1.7,  # with `reference`; fused blocks take a quarter less
     float8_fractions={"text_encoder": 0.52, "denoiser": 0.51},
     precomputed=".adaln_proj.",
-    tuning=Lazy(f"{__package__}.h3_blocks:TUNING"),
-    tiny_latents=TinyLatents(LatentGrid(time=4, space=16, channels=24), "taeh3", clip_latents=5),
+    speedups=Lazy(f"{__package__}.h3_blocks:SPEEDUPS"),
+    tiny_decoder_format=TinyLatents(LatentGrid(time=4, space=16, channels=24), "taeh3", clip_latents=5),
 )
-ECHO = Kind(
+ECHO = ModelKind(
     title="JoyAI-Echo",
     licence=JOYAI_ECHO,
     pipeline="EchoModularPipeline",
@@ -249,7 +249,7 @@ ECHO = Kind(
                 "audio_decoder": ("audio_vae", "vocoder"),
                 "vae_decoder": ("vae",),
             },
-            takes=("image", "first_frame_model", IMAGES),
+            takes=("image", "first_frame_model", IMAGES_FIELD),
         ),
     },
     configs={

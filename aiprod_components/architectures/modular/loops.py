@@ -10,7 +10,7 @@ if TYPE_CHECKING:
 
     from aiprod_components.calls import Sample
 
-Named = Mapping[str, Any]  # values or schedulers, by name
+ByName = Mapping[str, Any]  # values or schedulers, by name
 Latents = Mapping[str, "Tensor"]  # the video latents and the audio latents, by the pipeline's names for them
 
 
@@ -31,23 +31,23 @@ class Loop(Protocol):
         """The model's schedulers: the name of each subfolder, with its class in diffusers."""
         ...
 
-    def levels(self, values: Named) -> Sequence[Any]:
+    def levels(self, values: ByName) -> Sequence[Any]:
         """Return the noise level at which each step begins, in the model's own unit."""
         ...
 
-    def arguments(self, values: Named, step: int) -> Named:
+    def arguments(self, values: ByName, step: int) -> ByName:
         """Return the keyword arguments of diffusers' `loop_step` for this step."""
         ...
 
-    def for_call(self, schedulers: Named, call: "Sample") -> Named:
+    def for_call(self, schedulers: ByName, call: "Sample") -> ByName:
         """Return copies of the folder's schedulers for a call."""
         ...
 
-    def for_step(self, schedulers: Named, step: int) -> Named:
+    def for_step(self, schedulers: ByName, step: int) -> ByName:
         """Return copies of a call's schedulers that are about to take this step."""
         ...
 
-    def predicted(self, before: Latents, values: Named, schedulers: Named, step: int) -> Latents:
+    def predicted(self, before: Latents, values: ByName, schedulers: ByName, step: int) -> Latents:
         """Return the clean latents that a step has predicted, from the values after it."""
         ...
 
@@ -71,25 +71,25 @@ class EulerLoop:
     def schedulers(self) -> Mapping[str, str]:
         return dict.fromkeys(self.stepped.values(), self.scheduler)
 
-    def levels(self, values: Named) -> Sequence[Any]:
+    def levels(self, values: ByName) -> Sequence[Any]:
         return values["timesteps"]
 
-    def arguments(self, values: Named, step: int) -> Named:
+    def arguments(self, values: ByName, step: int) -> ByName:
         return {"i": step, "t": self.levels(values)[step]}
 
-    def for_call(self, schedulers: Named, call: "Sample") -> Named:
+    def for_call(self, schedulers: ByName, call: "Sample") -> ByName:
         own = copy.deepcopy(schedulers)
         if call.schedule.flow_shift is not None:
             own[self.stepped["latents"]].set_shift(call.schedule.flow_shift)
         return own
 
-    def for_step(self, schedulers: Named, step: int) -> Named:
+    def for_step(self, schedulers: ByName, step: int) -> ByName:
         own = {name: copy.copy(scheduler) for name, scheduler in schedulers.items()}
         for scheduler in own.values():
             scheduler.set_begin_index(step)
         return own
 
-    def predicted(self, before: Latents, values: Named, schedulers: Named, step: int) -> Latents:
+    def predicted(self, before: Latents, values: ByName, schedulers: ByName, step: int) -> Latents:
         clean: dict[str, Tensor] = {}
         for name, part in self.stepped.items():
             level, next_level = schedulers[part].sigmas[step : step + 2].tolist()
@@ -111,17 +111,17 @@ class RenoisingLoop:
     def schedulers(self) -> Mapping[str, str]:
         return {}
 
-    def levels(self, values: Named) -> Sequence[Any]:
+    def levels(self, values: ByName) -> Sequence[Any]:
         return values["sigmas"][:-1]
 
-    def arguments(self, values: Named, step: int) -> Named:
+    def arguments(self, values: ByName, step: int) -> ByName:
         return {"i": step, "sigma": self.levels(values)[step]}
 
-    def for_call(self, schedulers: Named, call: "Sample") -> Named:
+    def for_call(self, schedulers: ByName, call: "Sample") -> ByName:
         return {}
 
-    def for_step(self, schedulers: Named, step: int) -> Named:
+    def for_step(self, schedulers: ByName, step: int) -> ByName:
         return {}
 
-    def predicted(self, before: Latents, values: Named, schedulers: Named, step: int) -> Latents:
+    def predicted(self, before: Latents, values: ByName, schedulers: ByName, step: int) -> Latents:
         return {name: values[prediction] for name, prediction in self.predictions.items()}

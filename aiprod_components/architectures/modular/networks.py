@@ -13,7 +13,7 @@ from aiprod_components.architectures.hf.prepare import prepare_transformer
 from aiprod_components.architectures.hf.weights.conversion import Conversion
 from aiprod_components.architectures.modular.family import ModularFamily
 from aiprod_components.architectures.modular.h3_modulations import Modulations
-from aiprod_components.families.options import CONDITIONING
+from aiprod_components.families.options import CONDITIONING_OFFLOAD
 from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.lora.fuser import LoraFuser
 from aiprod_components.stages.shared_networks import load_once
@@ -42,14 +42,14 @@ def load_transformer(family: ModularFamily, name: str, *, device: torch.device) 
 
     def load() -> LoraFuser:
         transformer: Any = family.load(name, conversion=Conversion(family.options.precision))
-        # A model's `tuning` has its optional speed-ups (see `passes.py`).
-        if family.kind.tuning is not None and not family.options.reference:
-            family.kind.tuning.load().fuse_blocks(transformer)
-        if family.kind.tuning is not None and family.sparsity:
-            family.kind.tuning.load().attend_sparsely(transformer, family.sparsity)
+        # A model's `speedups` has its optional speed-ups (see `passes.py`).
+        if family.kind.speedups is not None and not family.options.reference:
+            family.kind.speedups.load().fuse_blocks(transformer)
+        if family.kind.speedups is not None and family.sparsity:
+            family.kind.speedups.load().attend_sparsely(transformer, family.sparsity)
         # With `offload: conditioning`, the layers that compute the AdaLN modulations stay in RAM, and `Modulations`
         # moves the rest to the device (see `h3_modulations.py`).
-        if family.options.offload == CONDITIONING and family.kind.precomputed is not None:
+        if family.options.offload == CONDITIONING_OFFLOAD and family.kind.precomputed is not None:
             check_device(family.options, device)
             prepare_transformer(transformer, family.options.changed(offload="none"), device=device, moved=False)
             transformer.modulations = Modulations(transformer, device)

@@ -5,41 +5,41 @@ from typing import Annotated, ClassVar
 
 from pydantic import Field
 
-from aiprod_components.architectures.hf.options import OFFLOAD, ComputeOptions
+from aiprod_components.architectures.hf.options import OFFLOAD_HELP, ComputeOptions
 from aiprod_components.errors import ConfigError
-from aiprod_components.families.options import CONDITIONING, GROUP, Saving
+from aiprod_components.families.options import CONDITIONING_OFFLOAD, GROUP_OFFLOAD, MemorySaving
 
 # The descriptions of the options below in the config reference.
-WORKFLOW = "Which transformer of MiniMax-H3 is served: fl2va (text, first and last frames; the default) or ref2va (references)."
-REFERENCE_TOKENS = "The most tokens that a request's reference images, videos and audio may add to its video."
-TEXT_MODEL = "A folder or ORG/NAME with the text encoder and its tokenizer, for a model whose folder has none, such as JoyAI-Echo."
-AUDIO_VAE = "A single file for the weights of the audio VAE, here or as ORG/NAME/FILE."
-SPARSITY = "For FastH3: the share of the video's keys that attention skips, instead of the published one. 0 is dense."
-QKV_LAYOUT = "The order of the rows of qkv_proj in a single file of H3: stacked (ComfyUI's) or interleaved by head (the official one)."
-OFFLOAD_CONDITIONING = "conditioning does so only with the text encoder, and with the layers that make H3's modulations."
+WORKFLOW_HELP = "Which transformer of MiniMax-H3 is served: fl2va (text, first and last frames; the default) or ref2va (references)."
+REFERENCE_TOKENS_HELP = "The most tokens that a request's reference images, videos and audio may add to its video."
+TEXT_MODEL_HELP = "A folder or ORG/NAME with the text encoder and its tokenizer, for a model whose folder has none, such as JoyAI-Echo."
+AUDIO_VAE_HELP = "A single file for the weights of the audio VAE, here or as ORG/NAME/FILE."
+SPARSITY_HELP = "For FastH3: the share of the video's keys that attention skips, instead of the published one. 0 is dense."
+QKV_LAYOUT_HELP = "The order of the rows of qkv_proj in a single file of H3: stacked (ComfyUI's) or interleaved by head (the official one)."
+CONDITIONING_HELP = "conditioning does so only with the text encoder, and with the layers that make H3's modulations."
 STACKED, INTERLEAVED = "stacked", "interleaved"  # the values of `qkv_layout`
-NOT_OFFERED = ("tiling", "compile", "transformer_2")  # options of `ComputeOptions` that modular pipelines do not have
+UNSUPPORTED_OPTIONS = ("tiling", "compile", "transformer_2")  # options of `ComputeOptions` that modular pipelines do not have
 
 
 @dataclass(frozen=True)
 class ModularOptions(ComputeOptions):
-    """The options of a modular pipeline. `on_the_hub` lists those whose values may name something on the Hugging Face Hub."""
+    """The options of a modular pipeline. `hub_options` lists those whose values may name something on the Hugging Face Hub."""
 
-    on_the_hub: ClassVar[tuple[str, ...]] = (*ComputeOptions.on_the_hub, "audio_vae", "text_model")
+    hub_options: ClassVar[tuple[str, ...]] = (*ComputeOptions.hub_options, "audio_vae", "text_model")
     choices: ClassVar[dict[str, tuple[str, ...]]] = {
         **ComputeOptions.choices,
-        "offload": ("none", GROUP, CONDITIONING),
+        "offload": ("none", GROUP_OFFLOAD, CONDITIONING_OFFLOAD),
         "qkv_layout": (STACKED, INTERLEAVED),
     }
 
-    offload: Annotated[str, Field(description=f"{OFFLOAD} {OFFLOAD_CONDITIONING}")] = "none"
-    workflow: Annotated[str | None, Field(description=WORKFLOW)] = None
-    audio_vae: Annotated[str | None, Field(description=AUDIO_VAE)] = None
+    offload: Annotated[str, Field(description=f"{OFFLOAD_HELP} {CONDITIONING_HELP}")] = "none"
+    workflow: Annotated[str | None, Field(description=WORKFLOW_HELP)] = None
+    audio_vae: Annotated[str | None, Field(description=AUDIO_VAE_HELP)] = None
     # The default is enough for any twelve 16:9 references with a video of the default length.
-    max_reference_tokens: Annotated[int, Field(description=REFERENCE_TOKENS, ge=1)] = field(default=270_000, kw_only=True)
-    text_model: Annotated[str | None, Field(description=TEXT_MODEL)] = field(default=None, kw_only=True)
-    sparsity: Annotated[float | None, Field(description=SPARSITY)] = field(default=None, kw_only=True)
-    qkv_layout: Annotated[str, Field(description=QKV_LAYOUT)] = field(default=STACKED, kw_only=True)
+    max_reference_tokens: Annotated[int, Field(description=REFERENCE_TOKENS_HELP, ge=1)] = field(default=270_000, kw_only=True)
+    text_model: Annotated[str | None, Field(description=TEXT_MODEL_HELP)] = field(default=None, kw_only=True)
+    sparsity: Annotated[float | None, Field(description=SPARSITY_HELP)] = field(default=None, kw_only=True)
+    qkv_layout: Annotated[str, Field(description=QKV_LAYOUT_HELP)] = field(default=STACKED, kw_only=True)
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -60,7 +60,7 @@ class ModularOptions(ComputeOptions):
 
     @classmethod
     def names(cls) -> tuple[str, ...]:
-        return tuple(name for name in super().names() if name not in NOT_OFFERED)
+        return tuple(name for name in super().names() if name not in UNSUPPORTED_OPTIONS)
 
-    def savings(self) -> list[Saving]:
-        return [each for each in super().savings() if each.option not in NOT_OFFERED]
+    def savings(self) -> list[MemorySaving]:
+        return [each for each in super().savings() if each.option not in UNSUPPORTED_OPTIONS]

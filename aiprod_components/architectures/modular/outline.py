@@ -13,7 +13,7 @@ from aiprod_components.families.outlined import OutlinedLoras
 from aiprod_components.lora.files import Lora
 
 # The text encoder's arguments that carry images and videos for its vision encoder.
-OF_IMAGES = ("pixel_values", "image_grid_thw", "pixel_values_videos", "video_grid_thw", "mm_token_type_ids")
+VISION_ARGUMENTS = ("pixel_values", "image_grid_thw", "pixel_values_videos", "video_grid_thw", "mm_token_type_ids")
 
 
 class OutlinedModular(OutlinedLoras, ModularFamily):
@@ -22,7 +22,7 @@ class OutlinedModular(OutlinedLoras, ModularFamily):
     def load(self, name: str, *, used: str | None = None, conversion: Conversion | None = None) -> nn.Module:
         network: Any = as_quantized(self.outline(name), self.quantized_bytes(name))
         if name == "text_encoder":
-            network.base_model.register_forward_pre_hook(_read_images_as_words, with_kwargs=True)
+            network.base_model.register_forward_pre_hook(_drop_vision_arguments, with_kwargs=True)
         return network
 
     def load_lora(self, file: Path) -> Lora:
@@ -34,9 +34,9 @@ def outline(family: ModularFamily) -> Family:
     return family.recast(OutlinedModular, options=family.options.outlined())
 
 
-def _read_images_as_words(_: nn.Module, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
+def _drop_vision_arguments(_: nn.Module, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
     """Drop the image arguments, so that the text encoder treats image tokens as text and skips its small vision encoder.
 
     That encoder reads sizes from tensor values, which the meta device lacks. The image tokens still count as work.
     """
-    return args, {name: value for name, value in kwargs.items() if name not in OF_IMAGES}
+    return args, {name: value for name, value in kwargs.items() if name not in VISION_ARGUMENTS}

@@ -19,7 +19,7 @@ from aiprod_components.architectures.modular.inputs import Values
 from aiprod_components.stages.block_cache import BlockRunner
 
 
-class Tuning(Protocol):
+class Speedups(Protocol):
     """A model's optional speed-ups: fused blocks, sparse attention and sequence parallelism.
 
     The model's `transformer_blocks` must take positional arguments only, the first of which is the single token
@@ -42,7 +42,7 @@ class Tuning(Protocol):
         """Let a block, fused or not, attend to the tokens of all ranks."""
         ...
 
-    def own_arguments(self, shards: Shards, arguments: tuple[Any, ...]) -> tuple[Any, ...]:
+    def shard_arguments(self, shards: Shards, arguments: tuple[Any, ...]) -> tuple[Any, ...]:
         """Return a block's arguments other than the tokens, with the per-token ones cut to this rank's shard."""
         ...
 
@@ -50,9 +50,9 @@ class Tuning(Protocol):
 class Passes:
     """Runs the forward passes of a transformer that is already on its device."""
 
-    def __init__(self, transformer: Any, tuning: Tuning) -> None:
+    def __init__(self, transformer: Any, speedups: Speedups) -> None:
         self._transformer = transformer
-        self._tuning = tuning
+        self._speedups = speedups
         self._heads: int = transformer.config.num_attention_heads
         self._shards: Shards | None = None
         if not isinstance(transformer.transformer_blocks, RoutedBlocks):  # two served models may share a transformer
@@ -64,12 +64,12 @@ class Passes:
         check_heads(self._heads, ranks=group.size())
         self._shards = Shards(group)
         for block in self._blocks:
-            self._tuning.shard_attention(block, self._shards)
+            self._speedups.shard_attention(block, self._shards)
 
     @contextmanager
     def making(self, runner: BlockRunner, values: Values, *, grid: tuple[int, ...]) -> Iterator[None]:
         """Inside this context, the transformer's loop over its blocks is replaced by `_take`, which shards or skips them."""
-        self._tuning.begin_pass(self._transformer, values, grid=grid)
+        self._speedups.begin_pass(self._transformer, values, grid=grid)
         with self._blocks.routed(lambda blocks: iter([partial(self._take, runner, blocks)])):
             yield
 
@@ -82,7 +82,7 @@ class Passes:
         if (shards := self._shards) is not None:
             shards.divide(tokens.shape[1])
             tokens = shards.of(tokens, dim=1)
-            arguments = self._tuning.own_arguments(shards, arguments)
+            arguments = self._speedups.shard_arguments(shards, arguments)
         for block in blocks:
             tokens = block(tokens, *arguments)
         return tokens if shards is None else shards.all_tokens(tokens)

@@ -13,33 +13,33 @@ from aiprod_components.media.audio import probe_audio
 from aiprod_components.media.footage import probe_footage
 from aiprod_components.values import Footage, InputAudio, LatentGrid, VideoShape
 
-IMAGES, VIDEOS, AUDIOS = "reference_images", "reference_videos", "reference_sounds"  # the request fields
+IMAGES_FIELD, VIDEOS_FIELD, AUDIOS_FIELD = "reference_images", "reference_videos", "reference_sounds"  # the request fields
 USUAL_ASPECT = 114 / 64  # the aspect ratio of a 16:9 image after rounding to whole tokens
-SEEN_TOGETHER = 2  # consecutive frames that the text encoder merges into one set of tokens
+MERGED_FRAMES = 2  # consecutive frames that the text encoder merges into one set of tokens
 
 
 @dataclass(frozen=True, kw_only=True)
 class ReferenceRules:
     """How a model takes references. The model folder's index file may override the two `canvas_*` fields.
 
-    - `max_by_field`, `max_in_all`: how many references a request may have, in each field and in total.
+    - `max_by_field`, `max_total`: how many references a request may have, in each field and in total.
     - `widest`: the max ratio between the sides of an image or a video.
     - `image_tokens`: the tokens that a 16:9 image takes, in the text encoder and again in the VAE. A squarer image
       counts the same, and a more elongated one counts more.
     - `canvas_short_edge`, `canvas_max_pixels`: a reference video is scaled so that its short side has this length, or
       further down until a frame has at most that many pixels.
-    - `seen_every`: the text encoder sees one in this many frames.
+    - `encoder_frame_stride`: the text encoder sees one in this many frames.
     - `trained_seconds`: the lengths that the model's makers support: the min of one video or audio clip, and the max
       of all videos together, or of all audio clips together.
     """
 
     max_by_field: Mapping[str, int]
-    max_in_all: int
+    max_total: int
     widest: int
     image_tokens: int
     canvas_short_edge: int
     canvas_max_pixels: int
-    seen_every: int
+    encoder_frame_stride: int
     sample_rate: int
     trained_seconds: tuple[float, float]
 
@@ -77,7 +77,7 @@ class References:
 
     def seen_shape_of(self, footage: Footage) -> VideoShape:
         """Return the shape of the frames that the text encoder sees of a video."""
-        shape, every = self.shape_of(footage), self.rules.seen_every
+        shape, every = self.shape_of(footage), self.rules.encoder_frame_stride
         return replace(shape, num_frames=math.ceil(shape.num_frames / every), frame_rate=shape.frame_rate / every)
 
     def seconds_of(self, medium: Footage | InputAudio) -> float:
@@ -104,7 +104,7 @@ class References:
     def seen_tokens(self) -> int:
         """Estimate the tokens that the text encoder makes. It gets no audio."""
         shapes = map(self.seen_shape_of, self.videos)
-        pixels = sum(math.ceil(each.num_frames / SEEN_TOGETHER) * each.height * each.width for each in shapes)
+        pixels = sum(math.ceil(each.num_frames / MERGED_FRAMES) * each.height * each.width for each in shapes)
         return self.image_tokens + pixels // self.grid.space**2
 
     @property
@@ -116,21 +116,24 @@ class References:
 
     def check(self, *, max_tokens: int) -> None:
         """Raise InvalidRequestError for references that the model cannot read, or that are too many."""
-        counts = {IMAGES: len(self.images.references), VIDEOS: len(self.videos), AUDIOS: len(self.sounds)}
-        if (count := sum(counts.values())) > self.rules.max_in_all:
-            message = f"{IMAGES}, {VIDEOS} and {AUDIOS} must be at most {self.rules.max_in_all} together, got {count}; leave some out"
-            raise InvalidRequestError(message, field=IMAGES)
+        counts = {IMAGES_FIELD: len(self.images.references), VIDEOS_FIELD: len(self.videos), AUDIOS_FIELD: len(self.sounds)}
+        if (count := sum(counts.values())) > self.rules.max_total:
+            fields = f"{IMAGES_FIELD}, {VIDEOS_FIELD} and {AUDIOS_FIELD}"
+            message = f"{fields} must be at most {self.rules.max_total} together, got {count}; leave some out"
+            raise InvalidRequestError(message, field=IMAGES_FIELD)
         for index, image in enumerate(self.images.references):
-            self._check_aspect(image.aspect, field=IMAGES, index=index)
+            self._check_aspect(image.aspect, field=IMAGES_FIELD, index=index)
         for index, footage in enumerate(self.videos):
             own = probe_footage(footage)
-            self._check_aspect(own.width / own.height, field=VIDEOS, index=index)
-            if self.seen_shape_of(footage).num_frames < SEEN_TOGETHER:
-                minimum = (self.rules.seen_every + 1) / self.images.video.frame_rate
-                way_out = f"send a longer video, or one of its frames in {IMAGES}"
-                raise InvalidRequestError(f"{VIDEOS}.{index} must last {minimum:.2f} s, got {own.seconds:.2f} s; {way_out}", field=VIDEOS)
+            self._check_aspect(own.width / own.height, field=VIDEOS_FIELD, index=index)
+            if self.seen_shape_of(footage).num_frames < MERGED_FRAMES:
+                minimum = (self.rules.encoder_frame_stride + 1) / self.images.video.frame_rate
+                way_out = f"send a longer video, or one of its frames in {IMAGES_FIELD}"
+                raise InvalidRequestError(
+                    f"{VIDEOS_FIELD}.{index} must last {minimum:.2f} s, got {own.seconds:.2f} s; {way_out}", field=VIDEOS_FIELD
+                )
         if (tokens := self.latent_tokens + self.seen_tokens) > max_tokens:
-            field = VIDEOS if self.videos else IMAGES
+            field = VIDEOS_FIELD if self.videos else IMAGES_FIELD
             way_out = "leave some out, shorten the videos, or ask for fewer seconds" if self.videos else "leave some out"
             message = f"{field}: the references have {tokens} tokens, and this model's max_reference_tokens is {max_tokens}; {way_out}"
             raise InvalidRequestError(message, field=field)
@@ -138,7 +141,7 @@ class References:
     def warnings(self) -> Iterator[str]:
         """Say which videos and audio clips are shorter, or together longer, than the model's makers support."""
         shortest, maximum = self.rules.trained_seconds
-        lengths = {VIDEOS: [probe_footage(each).seconds for each in self.videos], AUDIOS: [*map(probe_audio, self.sounds)]}
+        lengths = {VIDEOS_FIELD: [probe_footage(each).seconds for each in self.videos], AUDIOS_FIELD: [*map(probe_audio, self.sounds)]}
         for field, seconds in lengths.items():
             for index, own in enumerate(seconds):
                 if round(own, 1) < shortest:

@@ -14,7 +14,7 @@ from torch import Tensor
 from aiprod_components.architectures.modular.blocks import StageBlocks
 from aiprod_components.architectures.modular.family import ModularFamily
 from aiprod_components.architectures.modular.inputs import Values
-from aiprod_components.architectures.modular.loops import Latents, Named
+from aiprod_components.architectures.modular.loops import ByName, Latents
 from aiprod_components.architectures.modular.networks import load_transformer
 from aiprod_components.architectures.modular.passes import Passes
 from aiprod_components.calls import Pass, Sample
@@ -23,11 +23,11 @@ from aiprod_components.kernels.fused import plain_forms
 from aiprod_components.stages.block_cache import BlockResiduals, BlockRunner
 from aiprod_components.stages.stage_loras import StageLoras
 
-PASS: Pass = "conditional"  # these models have no guidance, so a step has only this pass
+ONLY_PASS: Pass = "conditional"  # these models have no guidance, so a step has only this pass
 
 
 @dataclass(frozen=True)
-class Point:
+class LoopPosition:
     """The part of a request's state that each step changes: the number of finished steps, and the latents.
 
     It includes the random generator's state, on the CPU, because some loops draw noise in every step.
@@ -46,9 +46,9 @@ class LoopState:
     - `fixed`: the pipeline's values that no step changes.
     - `groups`: diffusers' `kwargs_mapping`, which groups the names of values that are passed together.
     - `total`: the number of sampler steps.
-    - `heading`: the clean latents that the last step predicted.
+    - `predicted_clean`: the clean latents that the last step predicted.
     - `computed`: the result of the last full pass, cached if the option `cache` is on or the next pass is skipped.
-    - `added_at`: the `Point` before that pass. A checkpoint stores it, so that the pass can be recomputed.
+    - `added_at`: the `LoopPosition` before that pass. A checkpoint stores it, so that the pass can be recomputed.
     - `rows`: the forward passes per step, which is always 1.
     """
 
@@ -57,12 +57,12 @@ class LoopState:
     after_loop: Sequence[Any]
     fixed: Values
     groups: dict[str, list[str]]
-    schedulers: Named
+    schedulers: ByName
     total: int
-    point: Point
-    heading: Latents | None = None
+    point: LoopPosition
+    predicted_clean: Latents | None = None
     computed: BlockResiduals | None = None
-    added_at: Point | None = None
+    added_at: LoopPosition | None = None
     rows: int = 1
 
     @property
@@ -72,7 +72,7 @@ class LoopState:
     @property
     def remembered(self) -> Mapping[Pass, Tensor]:
         """The cached residual of each kind of pass: what the transformer's blocks added to the tokens."""
-        return {} if self.computed is None else {PASS: self.computed.added[0]}
+        return {} if self.computed is None else {ONLY_PASS: self.computed.added[0]}
 
 
 class Stepper:
@@ -85,7 +85,7 @@ class Stepper:
         self.transformer = fuser.model
         self.blocks = StageBlocks(family, "denoiser", {name: fuser.model})
         self._loras = StageLoras(family, fuser)
-        self._passes = None if family.kind.tuning is None else Passes(fuser.model, family.kind.tuning.load())
+        self._passes = None if family.kind.speedups is None else Passes(fuser.model, family.kind.speedups.load())
 
     def share(self, group: dist.ProcessGroup) -> None:
         assert self._passes is not None, "other families refuse ranks"
@@ -102,8 +102,8 @@ class Stepper:
     def _step(self, state: LoopState) -> LoopState:
         skips = state.call.schedule.skips or Skips()
         threshold = self._family.options.cache
-        known = state.computed if threshold or skips.has(state.done, PASS) else None
-        remembers = bool(threshold) or skips.remembers(state.done, PASS)
+        known = state.computed if threshold or skips.has(state.done, ONLY_PASS) else None
+        remembers = bool(threshold) or skips.remembers(state.done, ONLY_PASS)
         runner = BlockRunner([known], threshold=threshold, remembers=remembers)
         grid = self._family.grid.shape_of(state.call.video)[1:]
         self._loras.load(state.call.loras)
@@ -137,5 +137,5 @@ class Stepper:
         _, own = state.loop.loop_step(pipeline, own, **form.arguments(values, before.done))
 
         made = own.as_dict()
-        point = Point(before.done + 1, {name: made[name] for name in before.latents}, generator.get_state())
-        return replace(state, point=point, heading=form.predicted(before.latents, made, schedulers, before.done))
+        point = LoopPosition(before.done + 1, {name: made[name] for name in before.latents}, generator.get_state())
+        return replace(state, point=point, predicted_clean=form.predicted(before.latents, made, schedulers, before.done))

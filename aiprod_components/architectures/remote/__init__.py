@@ -12,11 +12,11 @@ from aiprod_components.stages import PROMPT_ENHANCER
 ARCHITECTURE = Architecture[Family](
     name="remote",
     # A model is remote if its config has any of the remote options, such as `url`.
-    claims=lambda args: not args.keys().isdisjoint(RemoteOptions.names()),
+    recognizes=lambda args: not args.keys().isdisjoint(RemoteOptions.names()),
     options=RemoteOptions,
-    extras=("prompt_enhancer",),
+    common_args=("prompt_enhancer",),
     # The error for a config that mixes remote options with those of a local model.
-    refusal="{option} is for models that are served here, and {claimed} for one on another server; leave one of them out",
+    unknown_arg_error="{option} is for models that are served here, and {claimed} for one on another server; leave one of them out",
     make=Lazy(f"{__name__}.family:make"),
     stages={"prompt_enhancer": PROMPT_ENHANCER, "engine": StageCode(f"{__name__}.engine:RemoteEngine")},
     pipelines=("remote",),

@@ -19,14 +19,14 @@ from aiprod_components.media.images import as_image, read_image
 from aiprod_components.retry_after import is_transient_status, read_retry_after
 from aiprod_components.values import InputImage, VideoShape
 
-CONNECT_SECONDS, ANSWER_SECONDS = 5.0, 60.0  # timeouts for connecting, and for waiting on a response
-TIMEOUT = httpx2.Timeout(ANSWER_SECONDS, connect=CONNECT_SECONDS)
-NOT_TAKEN = (429, 503)  # statuses that mean the server is full or still loading, and has not started a job
-NOT_DELETED_YET = 409  # the status with which a server refuses to delete a job for now
-KEY_REFUSED = (401, 403)  # statuses that mean the API key is missing or wrong
-ENDED_BADLY = ("failed", "cancelled", "canceled", "deleted", "expired")  # job statuses that mean it ended without a video
-MAX_QUOTED = 500  # characters of the server's error message that we quote
-MAX_LISTED = 100  # jobs to list at once; FastVideo refuses a higher limit
+CONNECT_SECONDS, RESPONSE_SECONDS = 5.0, 60.0  # timeouts for connecting, and for waiting on a response
+TIMEOUT = httpx2.Timeout(RESPONSE_SECONDS, connect=CONNECT_SECONDS)
+BUSY_STATUSES = (429, 503)  # statuses that mean the server is full or still loading, and has not started a job
+DELETE_LATER_STATUS = 409  # the status with which a server refuses to delete a job for now
+AUTH_ERROR_STATUSES = (401, 403)  # statuses that mean the API key is missing or wrong
+FAILED_JOB_STATUSES = ("failed", "cancelled", "canceled", "deleted", "expired")  # job statuses that mean it ended without a video
+MAX_QUOTED_CHARACTERS = 500  # characters of the server's error message that we quote
+MAX_LISTED_JOBS = 100  # jobs to list at once; FastVideo refuses a higher limit
 
 
 @dataclass(frozen=True)
@@ -68,7 +68,7 @@ class ListedJob:
     completed_at: int | None
 
 
-class Pauses:
+class RetryAfterTimes:
     """Remembers until when each server has asked, by `Retry-After`, not to be called.
 
     Each HTTP method has its own pause, since a server that accepts no more videos still reports on its running jobs.
@@ -90,7 +90,7 @@ class EngineClient:
 
     def __init__(self, family: RemoteFamily) -> None:
         self._family = family
-        self._pauses = Pauses()
+        self._pauses = RetryAfterTimes()
         headers = {"user-agent": "aiprod"}
         if (variable := family.options.key_variable) is not None:
             if not (key := os.environ.get(variable)):
@@ -122,7 +122,7 @@ class EngineClient:
             return None
         except httpx2.RequestError as error:
             raise answer_lost(name) from error
-        if answer.status_code in NOT_TAKEN:
+        if answer.status_code in BUSY_STATUSES:
             self._pauses.note(server, answer)
             return None
         self._check(answer)
@@ -135,7 +135,7 @@ class EngineClient:
         if (answer := self._get(server, f"videos/{id}")) is None:
             return None
         record = _record(answer)
-        if (status := record.get("status")) in ENDED_BADLY:  # vLLM-Omni answers with the status of the error, which may be any
+        if (status := record.get("status")) in FAILED_JOB_STATUSES:  # vLLM-Omni answers with the status of the error, which may be any
             return Status(100, failure=_quote(record.get("error")) or status)
         if is_transient_status(answer.status_code):
             return None
@@ -148,13 +148,13 @@ class EngineClient:
 
     def list_newest(self, server: str) -> list[ListedJob] | None:
         """Return the server's newest jobs in the order of their creation; None: there is no response now. Raises EngineError."""
-        answer = self._get(server, f"videos?limit={MAX_LISTED}")
+        answer = self._get(server, f"videos?limit={MAX_LISTED_JOBS}")
         if answer is None or is_transient_status(answer.status_code):
             return None
         self._check(answer)
         try:
             jobs = [
-                ListedJob(job["id"], job["status"] in ("completed", *ENDED_BADLY), int(job["created_at"]), job.get("completed_at"))
+                ListedJob(job["id"], job["status"] in ("completed", *FAILED_JOB_STATUSES), int(job["created_at"]), job.get("completed_at"))
                 for job in _record(answer)["data"]
             ]
         except (KeyError, TypeError, ValueError) as error:
@@ -184,7 +184,7 @@ class EngineClient:
     def delete(self, server: str, id: str) -> bool:
         """Delete a job, running or not, and return whether it is gone; False: try again later. Raises EngineError."""
         answer = self._ask(server, "DELETE", lambda: self._http.delete(f"{server}/videos/{id}"))
-        if answer is None or is_transient_status(answer.status_code) or answer.status_code == NOT_DELETED_YET:
+        if answer is None or is_transient_status(answer.status_code) or answer.status_code == DELETE_LATER_STATUS:
             return False
         if answer.status_code != 404:
             self._check(answer)
@@ -214,7 +214,7 @@ class EngineClient:
     def _check(self, answer: httpx2.Response) -> None:
         """Raise EngineError for a response other than 2xx."""
         name, status = self._family.name, answer.status_code
-        if status in KEY_REFUSED:
+        if status in AUTH_ERROR_STATUSES:
             variable = self._family.options.key_variable
             way_out = "name the environment variable with its key as key_variable" if variable is None else f"correct ${variable}"
             raise EngineError(f"{name}'s server refuses AIPROD's key ({status}); its operator can {way_out}")
@@ -252,5 +252,5 @@ def _quote(said: Any) -> str:
         place = [str(part) for part in record.get("loc", ()) if part != "body"]
         return f"{'.'.join(place)}: {_quote(inner)}" if place else _quote(inner)
     if isinstance(said, list):
-        return "; ".join(_quote(item) for item in cast(list[Any], said))[:MAX_QUOTED]
-    return "" if said is None else str(said)[:MAX_QUOTED]
+        return "; ".join(_quote(item) for item in cast(list[Any], said))[:MAX_QUOTED_CHARACTERS]
+    return "" if said is None else str(said)[:MAX_QUOTED_CHARACTERS]

@@ -15,7 +15,7 @@ from aiprod_components.errors import EngineError
 log = logging.getLogger(__name__)
 
 # Retries back off exponentially, from the first pause to the longest one, both in seconds. All tries take two hours.
-FIRST_PAUSE, LONGEST_PAUSE, MAX_TRIES = 0.25, 30.0, 240
+FIRST_PAUSE_SECONDS, MAX_PAUSE_SECONDS, MAX_TRIES = 0.25, 30.0, 240
 
 
 class Deleter:
@@ -32,7 +32,7 @@ class Deleter:
         """Retry with backoff, until `when()` has become true and the deletion is settled, or the tries run out."""
         is_due = False
         for tries in range(MAX_TRIES):
-            time.sleep(min(FIRST_PAUSE * 2**tries, LONGEST_PAUSE))
+            time.sleep(min(FIRST_PAUSE_SECONDS * 2**tries, MAX_PAUSE_SECONDS))
             if (is_due := is_due or when()) and self._try(job):
                 return
         if is_due:

@@ -14,7 +14,7 @@ from aiprod_components.calls import RequestVideo
 from aiprod_components.errors import ConfigError, shown
 from aiprod_components.values import VideoShape
 
-Read = Callable[[RequestVideo], JsonValue]  # gets one field's value from a call
+GetValue = Callable[[RequestVideo], JsonValue]  # gets one field's value from a call
 # Multipart form fields, as httpx takes them: (None, text), or (file name, content, media type).
 Form = dict[str, tuple[None, str] | tuple[str, bytes, str]]
 
@@ -22,7 +22,7 @@ IMAGE_FIELD = "input_reference"  # the standard field for the first frame's imag
 # The aspect ratios that servers know by name. The nearest is sent: for 1344x768, which is 7:4, that is 16:9.
 RATIOS = ((21, 9), (16, 9), (4, 3), (1, 1), (3, 4), (9, 16))
 
-FROM_CALL: Mapping[str, Read] = {  # how to get each standard field from a call
+STANDARD_VALUES: Mapping[str, GetValue] = {  # how to get each standard field from a call
     "prompt": lambda call: cast(str, call.prompt),
     "size": lambda call: f"{call.video.width}x{call.video.height}",
     "num_frames": lambda call: call.video.num_frames,
@@ -32,15 +32,15 @@ FROM_CALL: Mapping[str, Read] = {  # how to get each standard field from a call
     "num_inference_steps": lambda call: call.num_inference_steps,
     "guidance_scale": lambda call: call.guidance_scale,
 }
-DERIVED: Mapping[str, Read] = {  # further values that a dialect can use as `$NAME`
+DERIVED_VALUES: Mapping[str, GetValue] = {  # further values that a dialect can use as `$NAME`
     "width": lambda call: call.video.width,
     "height": lambda call: call.video.height,
     "short_edge": lambda call: min(call.video.width, call.video.height),
     "aspect_ratio": lambda call: _nearest_ratio(call.video),
     "seconds": lambda call: _rounded(call.video.num_frames / call.video.frame_rate),
 }
-FIELDS = (*FROM_CALL, "model", IMAGE_FIELD)  # the fields that are sent without a dialect
-VARIABLES = (*FIELDS, *DERIVED)  # all names that a dialect can use as `$NAME`
+FIELDS = (*STANDARD_VALUES, "model", IMAGE_FIELD)  # the fields that are sent without a dialect
+VARIABLES = (*FIELDS, *DERIVED_VALUES)  # all names that a dialect can use as `$NAME`
 
 
 def check_dialect(dialect: Dialect, engine: Engine) -> None:
@@ -98,7 +98,7 @@ def _template(png: bytes | None, dialect: Dialect, engine: Engine) -> dict[str, 
 
 def _fill_fields(template: dict[str, JsonValue], call: RequestVideo, png: bytes | None, *, model: str | None) -> dict[str, JsonValue]:
     """Fill in a request's values. The image is encoded only if a field names it."""
-    values = {name: read(call) for name, read in {**FROM_CALL, **DERIVED}.items()}
+    values = {name: read(call) for name, read in {**STANDARD_VALUES, **DERIVED_VALUES}.items()}
     values["model"] = model
     values[IMAGE_FIELD] = None
     if png is not None and IMAGE_FIELD in _variables_in(template):

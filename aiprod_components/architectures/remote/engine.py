@@ -16,7 +16,7 @@ from functools import partial
 
 import torch
 
-from aiprod_components.architectures.remote.client import ANSWER_SECONDS, EngineClient, Job, Status, answer_lost
+from aiprod_components.architectures.remote.client import RESPONSE_SECONDS, EngineClient, Job, Status, answer_lost
 from aiprod_components.architectures.remote.deletion import Deleter
 from aiprod_components.architectures.remote.family import RemoteFamily
 from aiprod_components.architectures.remote.made_video import read_made_video
@@ -31,14 +31,14 @@ from aiprod_components.values import Video
 log = logging.getLogger(__name__)
 
 POLL_SECONDS = 1.0  # the pause between two polls of a server
-SILENT_SECONDS = 900.0  # how long a server may be unreachable during a job, or withhold a finished file
+MAX_UNREACHABLE_SECONDS = 900.0  # how long a server may be unreachable during a job, or withhold a finished file
 # How long to wait for the id in a note that has none. By then, the process that sent the request has added it or
 # died.
-ASKING_SECONDS = ANSWER_SECONDS + 10.0
-MAX_BEGUN = 5  # how often one call may start its video
+JOB_ID_WAIT_SECONDS = RESPONSE_SECONDS + 10.0
+MAX_STARTS = 5  # how often one call may start its video
 # Some servers exit when their model fails. If such a server loses one video this many times, that video is taken to
 # be the cause, and is not requested again.
-MAX_ENDINGS = 2
+MAX_SERVER_EXITS = 2
 
 
 class RestartReason(Enum):
@@ -81,7 +81,7 @@ class RemoteEngine:
     def run_noted(self, call: RequestVideo, progress: Progress, *, notes: Notes) -> Video:
         """Return the video. Raises EngineError with the server's reason when there is none."""
         losses = 0
-        for _ in range(MAX_BEGUN):
+        for _ in range(MAX_STARTS):
             noted = self._resume(progress, notes)
             job = noted or self._begin(call, progress, notes)
             try:
@@ -93,14 +93,14 @@ class RemoteEngine:
                 image = None if call.picture is None else as_image(call.picture)
                 return read_made_video(data, name=self._name, image=image, mute=bool(call.mute))
             losses += data is RestartReason.LOST
-            if self._engine.ends_on_error and losses == MAX_ENDINGS:
+            if self._engine.ends_on_error and losses == MAX_SERVER_EXITS:
                 raise EngineError(
-                    f"{self._name}'s server ended {MAX_ENDINGS} times while it made this video, as {self._engine.title} does when its "
+                    f"{self._name}'s server ended {MAX_SERVER_EXITS} times while it made this video, as {self._engine.title} does when its "
                     "model fails; ask for a smaller video, or its operator can read its log and check size_multiple"
                 )
             notes.write("")
         raise EngineError(
-            f"{self._name}'s server lost this video, or made it beside another, {MAX_BEGUN} times; "
+            f"{self._name}'s server lost this video, or made it beside another, {MAX_STARTS} times; "
             "its operator can see that it stays up and has no other clients"
         )
 
@@ -111,7 +111,7 @@ class RemoteEngine:
             if (job := Job(*noted)).id:
                 self._slots.take(job.server)
                 return job
-            if time.monotonic() - began > ASKING_SECONDS:
+            if time.monotonic() - began > JOB_ID_WAIT_SECONDS:
                 raise answer_lost(self._name)
             self._pause(progress, 0)
         return None
@@ -172,9 +172,9 @@ class RemoteEngine:
                     return RestartReason.OVERLAPPED
                 elif ran_alone and (data := self._collect(job, status)) is not None:
                     return data
-            if time.monotonic() - seen_at > SILENT_SECONDS:
+            if time.monotonic() - seen_at > MAX_UNREACHABLE_SECONDS:
                 raise EngineError(
-                    f"{self._name}'s server has not sent this video, nor said how far it is, for {SILENT_SECONDS / 60:g} minutes"
+                    f"{self._name}'s server has not sent this video, nor said how far it is, for {MAX_UNREACHABLE_SECONDS / 60:g} minutes"
                 )
             self._pause(progress, min(percent, 99))
 

@@ -15,14 +15,14 @@ from aiprod_components.families.base import Family, Limits, SamplingDefaults
 from aiprod_components.families.fingerprint import fingerprint_of
 from aiprod_components.values import LatentGrid, VideoShape
 
-ADDRESS = re.compile(r"https?://[^\s/?#@]+(/[^\s?#]*)?/v1")  # a valid server URL: it ends in /v1, and has no credentials
-VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")  # a valid name of an environment variable
-USUAL = VideoShape(81, 480, 832, 16.0)  # the default frames, height, width and frame rate, if the config has no `defaults`
+VALID_URL = re.compile(r"https?://[^\s/?#@]+(/[^\s?#]*)?/v1")  # a valid server URL: it ends in /v1, and has no credentials
+VALID_VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")  # a valid name of an environment variable
+DEFAULT_VIDEO = VideoShape(81, 480, 832, 16.0)  # the default frames, height, width and frame rate, if the config has no `defaults`
 # Generous limits, so that a typo in a request cannot cost hours. Each server refuses by itself what its model cannot make.
 LIMITS = Limits(max_frames=3600, min_side=64, max_side=4096, max_pixels=4096 * 2304, max_steps=200, max_prompt_bytes=20_000)
 # For each optional request field, the field in which the server receives it. If the config's `dialect` omits the
 # server's field, a request that sets the request field is refused, rather than having it silently ignored.
-SENT_IN = {
+SERVER_FIELDS = {
     "negative_prompt": "negative_prompt",
     "num_inference_steps": "num_inference_steps",
     "guidance_scale": "guidance_scale",
@@ -53,11 +53,11 @@ class RemoteFamily(Family):
         return f"{self.engine.title} swaps videos that overlap" if stage == "engine" and self.engine.swaps_results else None
 
     @property
-    def absent_fields(self) -> Mapping[str, str]:
+    def unsupported_fields(self) -> Mapping[str, str]:
         """The request fields that this model does not support, each with its error message."""
         omitted = {
             field: f"{self.name}'s server takes no {sent}; leave it out"
-            for field, sent in SENT_IN.items()
+            for field, sent in SERVER_FIELDS.items()
             if not is_sent(sent, self.dialect)
         }
         return omitted | {
@@ -77,13 +77,13 @@ def make(name: str, weights: None, options: RemoteOptions) -> Family:
     """Describe a model on other servers; nobody is asked for it yet. Raises ConfigError for options."""
     url, engine, key_variable = options.url or (), options.engine, options.key_variable
     servers = tuple(address.rstrip("/") for address in ([url] if isinstance(url, str) else url))
-    if not servers or not all(map(ADDRESS.fullmatch, servers)):
-        wrong = [re.sub(r"//.*@", "//…@", server) for server in servers if not ADDRESS.fullmatch(server)]  # which may have a password
+    if not servers or not all(map(VALID_URL.fullmatch, servers)):
+        wrong = [re.sub(r"//.*@", "//…@", server) for server in servers if not VALID_URL.fullmatch(server)]  # which may have a password
         given = ", ".join(map(shown, wrong)) or "missing"
         raise ConfigError(f"url is {given}; name the address of {name}'s server up to /v1, such as http://vllm-omni:8000/v1, without a key")
     if engine not in ENGINES:
         raise ConfigError(f"engine is {shown(engine)}; say what answers at {name}'s url: {', '.join(ENGINES)}")
-    if key_variable is not None and not VARIABLE.fullmatch(key_variable):  # it may be the key itself, which no message may repeat
+    if key_variable is not None and not VALID_VARIABLE.fullmatch(key_variable):  # it may be the key itself, which no message may repeat
         raise ConfigError("key_variable must be the name of an environment variable that holds the API key, such as H3_KEY, not the key")
     dialect = Dialect.model_validate(options.dialect or {})
     check_dialect(dialect, ENGINES[engine])
@@ -94,7 +94,7 @@ def make(name: str, weights: None, options: RemoteOptions) -> Family:
         grid=LatentGrid(time=1, space=options.size_multiple or ENGINES[engine].size_multiple, channels=1),  # any length
         limits=LIMITS,
         sampling=SamplingDefaults(num_inference_steps=TYPICAL_SAMPLER_STEPS, guidance=Guidance()),
-        video=USUAL if options.defaults is None else _video_of(VideoDefaults.model_validate(options.defaults)),
+        video=DEFAULT_VIDEO if options.defaults is None else _video_of(VideoDefaults.model_validate(options.defaults)),
         options=options,
         servers=servers,
         engine=ENGINES[engine],

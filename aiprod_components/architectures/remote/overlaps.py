@@ -14,7 +14,7 @@ import random
 import time
 from collections import deque
 
-from aiprod_components.architectures.remote.client import MAX_LISTED, EngineClient
+from aiprod_components.architectures.remote.client import MAX_LISTED_JOBS, EngineClient
 
 CLOCK_SECONDS = 1.0  # the resolution of the times in the job list
 NO_JOB = "-"  # a placeholder id that precedes all real ids, so that even an empty list has a last id
@@ -26,7 +26,7 @@ class Overlaps:
     def __init__(self, client: EngineClient) -> None:
         self._client = client
         self._checked: dict[str, set[str]] = {}  # by server: ids of the last job known to have run alone, and of earlier jobs
-        self._alone = deque[tuple[str, str]](maxlen=MAX_LISTED)  # (server, id) of jobs known to have run alone
+        self._alone = deque[tuple[str, str]](maxlen=MAX_LISTED_JOBS)  # (server, id) of jobs known to have run alone
 
     def idle_after(self, server: str) -> str | None:
         """Return the ids of an idle server's jobs, joined by commas, or None if it is busy or unreachable.
@@ -40,7 +40,7 @@ class Overlaps:
             # A job that starts in the second in which the last one ended would look like an overlap, so wait. The jitter keeps two replicas
             # from sending at the same moment.
             time.sleep(CLOCK_SECONDS * random.uniform(1, 2))
-        return ",".join(ids[-MAX_LISTED:])
+        return ",".join(ids[-MAX_LISTED_JOBS:])
 
     def is_still_idle(self, server: str, *, after: str) -> bool:
         """Return whether no job has started since `idle_after`. Send the request right after this."""

@@ -4,7 +4,7 @@ import time
 from collections.abc import Sequence
 from threading import Lock
 
-AWAY_SECONDS = 5.0  # how long a server that is "away" (unreachable, or refusing videos) gets no new ones
+COOLDOWN_SECONDS = 5.0  # how long a server that is "away" (unreachable, or refusing videos) gets no new ones
 
 
 class ServerSlots:
@@ -33,8 +33,8 @@ class ServerSlots:
             return server
 
     def give_back(self, server: str, *, is_away: bool = False) -> None:
-        """Free a slot. With `is_away`, the server gets no new videos for `AWAY_SECONDS`."""
+        """Free a slot. With `is_away`, the server gets no new videos for `COOLDOWN_SECONDS`."""
         with self._lock:
             self._free[server] += 1
             if is_away:
-                self._away_until[server] = time.monotonic() + AWAY_SECONDS
+                self._away_until[server] = time.monotonic() + COOLDOWN_SECONDS

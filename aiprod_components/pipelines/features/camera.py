@@ -6,11 +6,11 @@ from dataclasses import dataclass
 
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
-from aiprod_components.families.cameras import MOVES, searchable, spaced, usual_phrases
+from aiprod_components.families.cameras import CAMERA_MOVES, normalize_phrases, normalize_text, usual_phrases
 from aiprod_components.families.negations import find_negation
 from aiprod_components.lora.description import LoraFile
 
-CAMERAS = ("auto", "none", *MOVES)  # the values of the field `camera`
+CAMERAS = ("auto", "none", *CAMERA_MOVES)  # the values of the field `camera`
 STATIC = "static"  # the "move" of a camera that stands still
 # Punctuation that ends a sentence or a clause, in several scripts. A negation reaches only as far as its clause.
 SENTENCE_END, CLAUSE_END = re.compile(r"[.!?;。؟।]"), re.compile(r"[,、،]| but ")
@@ -51,7 +51,7 @@ def cameras_of(family: Family) -> dict[str, LoraFile]:
     """Return the family's usable LoRA for each camera move that it has one for."""
     usable = {name: lora for name, lora in family.loras.items() if lora.fault is None and lora.control is None}
     found = {lora.camera: lora for lora in usable.values() if usable.keys() >= set(lora.needs)}
-    return {move: found[move] for move in MOVES if move in found}
+    return {move: found[move] for move in CAMERA_MOVES if move in found}
 
 
 def choose_camera(camera: str, *, prompt: str, named: Sequence[LoraFile], family: Family) -> LoraFile | None:
@@ -60,13 +60,13 @@ def choose_camera(camera: str, *, prompt: str, named: Sequence[LoraFile], family
     `camera` is the request's field. Raises InvalidRequestError for a move that cannot be made.
     """
     if moving := [lora for lora in named if lora.camera]:
-        if camera in MOVES and (own := next((lora for lora in moving if lora.camera != camera), None)):
+        if camera in CAMERA_MOVES and (own := next((lora for lora in moving if lora.camera != camera), None)):
             raise InvalidRequestError(f"camera is {camera}, and lora {own.name!r} makes {own.camera}; leave one out", field="camera")
         return None
     if camera == "auto":
         return guess_camera(prompt, family).lora
     loras = cameras_of(family)
-    if camera in MOVES and camera not in loras:
+    if camera in CAMERA_MOVES and camera not in loras:
         way_out = f"there is {', '.join(loras)}" if loras else "leave it out, and describe the move in the prompt"
         raise InvalidRequestError(f"camera {camera} needs a LoRA that {family.name} does not have; {way_out}", field="camera")
     return loras.get(camera)
@@ -75,7 +75,7 @@ def choose_camera(camera: str, *, prompt: str, named: Sequence[LoraFile], family
 def guess_camera(prompt: str, family: Family) -> CameraGuess:
     """Find the one move that a prompt names and does not negate. A move takes precedence over a static camera."""
     loras = cameras_of(family)
-    text = spaced(prompt.replace("\n", ";")) if loras else ""
+    text = normalize_text(prompt.replace("\n", ";")) if loras else ""
     requested: dict[str | None, _Mention] = {}
     doubt = None
     for mention in _find_mentions(text, list(loras.values())):
@@ -111,7 +111,7 @@ def _is_about_camera(mention: _Mention) -> bool:
     """Return whether a phrase is about the camera. A static-camera LoRA may also have phrases for what it draws, such
     as a pattern.
     """
-    return mention.lora.camera != STATIC or mention.phrase in searchable(usual_phrases(STATIC))
+    return mention.lora.camera != STATIC or mention.phrase in normalize_phrases(usual_phrases(STATIC))
 
 
 def _doubt_of(mention: _Mention, text: str) -> str | None:

@@ -207,7 +207,7 @@ class ChunkRecorder:
 
     def _unguided_prompts(self) -> list[Ref["PromptEmbeds"]]:
         """The prompts for stage 2, which has no negative prompt."""
-        if self._request.effective_negative_prompt is None or not self._family.encodes_alone:
+        if self._request.effective_negative_prompt is None or not self._family.encodes_prompts_separately:
             return self._prompts
         return self._request.encode_texts(self._steps, self._texts, alone=True)
 

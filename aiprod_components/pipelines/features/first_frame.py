@@ -6,7 +6,7 @@ The image model's steps and the video's steps are joined into one plan.
 from collections.abc import Mapping
 
 from aiprod_components.errors import InvalidRequestError, LoraChangingError
-from aiprod_components.families.base import EXACT, Family, listing_loras_once
+from aiprod_components.families.base import NO_ACCELERATION, Family, listing_loras_once
 from aiprod_components.pipelines import PIPELINES, default_pipeline, parse_request
 from aiprod_components.pipelines.features.camera import cameras_of
 from aiprod_components.pipelines.features.drafts import FIRST_FRAME_STEP
@@ -57,5 +57,5 @@ def _still(request: FromImage, family: Family) -> VideoRequest:
     width, height = still.sizes(family).nearest(request.width, request.height)
     requested = request.camera if isinstance(request, WithCamera) else "auto"
     camera = requested if requested in ("auto", *cameras_of(family)) else "none"
-    acceleration = request.acceleration if isinstance(request, Prompted) else EXACT
+    acceleration = request.acceleration if isinstance(request, Prompted) else NO_ACCELERATION
     return still.model_copy(update={"width": width, "height": height, "camera": camera, "acceleration": acceleration})

@@ -42,7 +42,7 @@ def choose_skips(call: Denoise | Sample, family: Family, table: Magnitudes) -> S
     second_from = family.first_transformer_steps(call) if isinstance(call, Sample) else None
     skips = table.choose_skips(guided_steps(call, family), second_from=second_from)
     # A model that computes both guidance passes as rows of one batch can only skip them together.
-    return replace(skips, unconditional=skips.conditional) if family.guides_in_rows and table.is_guided else skips
+    return replace(skips, unconditional=skips.conditional) if family.batches_guidance and table.is_guided else skips
 
 
 def set_skips(call: Denoise | Sample, skips: Skips) -> Denoise | Sample:
@@ -79,7 +79,7 @@ def warn_of_acceleration(plan: Plan, family: Family) -> list[str]:
     own = (part for step in plan.steps if step.other is None for part in parts_of(step.call))
     sampled = next((part for part in own if isinstance(part, Denoise | Sample)), None)
     reason = f"pipeline {plan.pipeline} has no work that could be left out" if sampled is None else _why_exact(sampled, family)
-    if family.tiny_decoder is None and (latents := family.tiny_latents) is not None and isinstance(calls[-1], DecodeVideo):
+    if family.tiny_decoder is None and (latents := family.tiny_decoder_format) is not None and isinstance(calls[-1], DecodeVideo):
         reason += f". To decode faster, it needs the arg tiny_decoder; {latents.way_out}"
     return [f"acceleration regular changes nothing: {reason}"]
 

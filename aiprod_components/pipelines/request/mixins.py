@@ -14,7 +14,7 @@ from pydantic import Field
 
 from aiprod_components.calls import EncodePrompt, EnhancePrompt, LoraUse
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.families.base import ACCELERATIONS, EXACT, FAST, Family
+from aiprod_components.families.base import ACCELERATIONS, NO_ACCELERATION, REGULAR_ACCELERATION, Family
 from aiprod_components.lora.description import LoraFile
 from aiprod_components.pipelines.features.camera import CAMERAS, choose_camera, guess_camera
 from aiprod_components.pipelines.features.drafts import as_draft
@@ -55,13 +55,14 @@ class Prompted(VideoRequest, frozen=True):
 
     enhance_prompt: bool = Field(default=False, description="Let a language model rewrite the prompt first.")
     acceleration: Annotated[str, OneOf(ACCELERATIONS)] = Field(
-        default=EXACT, description="`none` computes exactly. `regular` leaves out some work: it is faster and cheaper, and details differ."
+        default=NO_ACCELERATION,
+        description="`none` computes exactly. `regular` leaves out some work: it is faster and cheaper, and details differ.",
     )
 
     @property
     def is_accelerated(self) -> bool:
         """Whether the plan may trade exactness for speed."""
-        return self.acceleration == FAST
+        return self.acceleration == REGULAR_ACCELERATION
 
     def plan(self, family: Family) -> Plan:
         plan = super().plan(family)
@@ -142,7 +143,7 @@ class FromImage(Sized, frozen=True):
         super().check(family)
         if self.first_frame_model is not None:  # `plan_video` takes it out
             raise InvalidRequestError("first_frame_model needs a server that has both models; leave it out here", field="first_frame_model")
-        if self.image is not None and self.image.strength != 1 and (way_out := family.absent_fields.get("image_strength")):
+        if self.image is not None and self.image.strength != 1 and (way_out := family.unsupported_fields.get("image_strength")):
             raise InvalidRequestError(f"image_strength: {way_out}", field="image_strength")
 
 

@@ -7,7 +7,7 @@ from typing import Any
 from pydantic import BaseModel, TypeAdapter
 
 from aiprod_components.errors import UnknownModelError, shown
-from aiprod_components.families.base import EXACT, Family
+from aiprod_components.families.base import NO_ACCELERATION, Family
 from aiprod_components.pipelines import PIPELINES, with_defaults
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.values import Footage, InputAudio, InputImage
@@ -60,7 +60,7 @@ def load_request(record: dict[str, Any], *, media: Callable[[str], bytes], famil
     # its extensions must be too. A job without `acceleration` is exact. `keep_sound` is stored only if it is true.
     own = PIPELINES[name].model_fields
     unkept = {"keep_sound": False} if "keep_sound" in own else {}
-    fields = {"camera": "none", "acceleration": EXACT, **unkept, **_load(record, media)}
+    fields = {"camera": "none", "acceleration": NO_ACCELERATION, **unkept, **_load(record, media)}
     applicable = {field: value for field, value in fields.items() if field in own or field not in IGNORED_IF_INAPPLICABLE}
     return with_defaults(name, applicable, family=family)
 

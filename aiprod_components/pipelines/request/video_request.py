@@ -12,7 +12,7 @@ from typing import Any, ClassVar, Self
 from pydantic import BaseModel, ConfigDict, Field, TypeAdapter, ValidationError
 
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.families.base import REFINING, Family, listing_loras_once
+from aiprod_components.families.base import REFINING_STAGES, Family, listing_loras_once
 from aiprod_components.pipelines.request.field_types import FrameRate, Prompt
 from aiprod_components.pipelines.request.nearest_sizes import OPENAI_SIZES, Size, Sizes, nearest
 from aiprod_components.plan import Plan, PlanBuilder
@@ -76,9 +76,9 @@ class VideoRequest(BaseModel, frozen=True):
         return {}
 
     @classmethod
-    def absent_fields(cls, family: Family) -> Mapping[str, str]:
+    def unsupported_fields(cls, family: Family) -> Mapping[str, str]:
         """Return the fields that a family refuses in this pipeline, each with advice."""
-        return family.absent_fields
+        return family.unsupported_fields
 
     @classmethod
     def required_fields(cls, family: Family) -> frozenset[str]:
@@ -100,7 +100,7 @@ class VideoRequest(BaseModel, frozen=True):
             return cls._pipeline_error(f"is not for {family.name}", hint="leave pipeline out, or name another model")
         if cls.needs_audio and not family.makes_audio:
             return cls._pipeline_error(f"is for families with sound, and {family.name} has none", hint="name another model")
-        if cls.refines and (missing := family.missing_for(REFINING)):
+        if cls.refines and (missing := family.missing_for(REFINING_STAGES)):
             return cls._pipeline_error(f"needs {missing}", hint="ti2vid_one_stage works without")
         return None
 
@@ -189,7 +189,7 @@ class VideoRequest(BaseModel, frozen=True):
         if requested in OPENAI_SIZES and not self.sizes(family).covers(*requested):
             return self.sizes(family).nearest(*requested)
         sides = self.sides(family)
-        if not family.limits.takes_size(self.video) or all(side in sides for side in requested):
+        if not family.limits.allows_size(self.video) or all(side in sides for side in requested):
             return requested
         width, height = (nearest(side, sides) for side in requested)
         if width * height > family.limits.max_pixels:

@@ -4,7 +4,7 @@ import torch
 
 from aiprod_components.errors import DeviceMemoryError
 from aiprod_components.families.base import Family
-from aiprod_components.families.options import FLOAT8, PRODUCTS
+from aiprod_components.families.options import FLOAT8, FLOAT8_PRODUCTS
 
 
 def call_out_of_memory_error(family: Family, stage: str) -> DeviceMemoryError:
@@ -24,7 +24,7 @@ def _way_out(family: Family, stage: str) -> str:
     """Return advice for the operator: the model options that would reduce this stage's memory, or a larger GPU."""
     helpful = [saving for saving in family.options.savings() if stage in saving.stages]
     if torch.backends.mps.is_available():  # Apple's GPU supports neither of the two FP8 options
-        helpful = [saving for saving in helpful if saving.value not in (FLOAT8, PRODUCTS)]
+        helpful = [saving for saving in helpful if saving.value not in (FLOAT8, FLOAT8_PRODUCTS)]
     savings = [f"`{saving}`" for saving in helpful]
     larger = "give the stage more memory (`aiprod fit` says how much)"
     return f"set {' or '.join(savings)} in the model's args, or {larger}" if savings else larger

@@ -11,7 +11,7 @@ from pathlib import PurePosixPath
 from typing import Any, Literal, get_args
 
 from aiprod_components.errors import InvalidRequestError, shown
-from aiprod_components.families.base import EXACT, FAST, Family
+from aiprod_components.families.base import NO_ACCELERATION, REGULAR_ACCELERATION, Family
 from aiprod_components.lora.description import LoraFile
 from aiprod_components.lora.names import expand_pair_name
 from aiprod_components.pipelines import pipelines_of
@@ -57,8 +57,8 @@ Quality = Literal[
 ]
 # Our `acceleration` for each of their `quality` levels. The levels not listed use the model's default.
 QUALITIES = {
-    **dict.fromkeys(("low", "medium"), FAST),
-    **dict.fromkeys(("high", "xhigh", "extra-high", "max", "hd", "lossless", "exact"), EXACT),
+    **dict.fromkeys(("low", "medium"), REGULAR_ACCELERATION),
+    **dict.fromkeys(("high", "xhigh", "extra-high", "max", "hd", "lossless", "exact"), NO_ACCELERATION),
 }
 
 
@@ -344,7 +344,7 @@ TURNED_OFF: Mapping[str, tuple[object, ...]] = {
     "guidance_rescale": (0,),
     "guidance_reuse_after": (1,),
     "enhance_prompt": (False,),
-    "acceleration": (EXACT,),
+    "acceleration": (NO_ACCELERATION,),
 }
 MAY_HOLD_MEDIA = {"frame_images"} | frozenset(
     name for name, rule in FIELDS.items() if isinstance(rule, Wrapper) or (isinstance(rule, Synonym) and rule.ours in MEDIA_NAMES)

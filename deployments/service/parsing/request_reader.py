@@ -218,7 +218,7 @@ def body_model(family: Family, pipeline: str) -> type[VideoFields]:
     fields = {RENAMED.get(name, name): _with_default(info, defaults.get(name, info.default)) for name, info in own.items()}
     for name in MEDIA:
         if name in known:
-            fields |= {field: kind for field, kind in MEDIA[name].items() if field not in PIPELINES[pipeline].absent_fields(family)}
+            fields |= {field: kind for field, kind in MEDIA[name].items() if field not in PIPELINES[pipeline].unsupported_fields(family)}
     for name, maximum in family.max_references.items():
         if name in fields:
             fields[name] = Annotated[fields[name], Field(max_length=maximum)]
@@ -396,7 +396,7 @@ class RequestReader:
 
 def _absent_fields(family: Family, pipeline: str) -> dict[str, str]:
     """Return the fields that a model has no use for, by the client's names, with the way out."""
-    absent = PIPELINES[pipeline].absent_fields(family)
+    absent = PIPELINES[pipeline].unsupported_fields(family)
     return {name: way_out for own, way_out in absent.items() for name in MEDIA.get(own, [RENAMED.get(own, own)])}
 
 

@@ -23,7 +23,7 @@ from aiprod_components.architectures import make_family
 from aiprod_components.architectures.aiprod.sizes import COMPONENTS
 from aiprod_components.architectures.diffusers.family import DiffusersFamily
 from aiprod_components.architectures.ltx2 import text_encoder
-from aiprod_components.families.base import RANDOM, Family
+from aiprod_components.families.base import RANDOM_WEIGHTS, Family
 from aiprod_components.media.decode import decode_video
 from aiprod_components.models.aiprod_v2.builder import random_network
 from aiprod_components.models.checkpoint import save_model
@@ -204,7 +204,7 @@ def true_bytes(model: str, family: Family) -> dict[str, float]:
         return {stage: bytes_in_bfloat16(true_networks(model, family, stage)) for stage in stages_of(family)}
     if family.name == "ltx2":
         return {stage: gigabytes * 1e9 for stage, gigabytes in LTX2_GIGABYTES.items()}
-    true = make_family("aiprod", weights=RANDOM) if model == "aiprod" else family
+    true = make_family("aiprod", weights=RANDOM_WEIGHTS) if model == "aiprod" else family
     return {stage: weight_bytes(true, stage) for stage in stages_of(true)}
 
 

@@ -13,7 +13,7 @@ import torch
 from torch import Tensor, nn
 
 from aiprod_components.architectures.hf.fusion import Fusion
-from aiprod_components.architectures.hf.placement import layers_to_narrow, narrow_layers
+from aiprod_components.architectures.hf.placement import layers_to_quantize, quantize_layers
 from aiprod_components.architectures.hf.weights.quantized_weights import QuantizedWeight
 from aiprod_components.architectures.hf.weights.weight_sources import LazyNetwork
 from aiprod_components.devices.vae_memory import total_bytes
@@ -24,10 +24,10 @@ from aiprod_components.models.lazy_tensors import LazyTensor
 from aiprod_components.start_cache import start_cache
 
 ALIGNMENT = 64  # bytes, as for PyTorch's own tensors; on some CPUs, the rounding of a matmul depends on the alignment
-MIN_CACHED = 1 << 26  # bytes; smaller weights are converted as fast as they are looked up in the cache
+MIN_CACHED_BYTES = 1 << 26  # bytes; smaller weights are converted as fast as they are looked up in the cache
 # Weights that need no conversion are read straight into memory, up to this fraction of RAM. Beyond it, they go
 # through the start cache too, because replicas share its mapped pages, and the operating system can evict them.
-MAX_READ = 0.25
+MAX_DIRECT_READ_FRACTION = 0.25
 
 
 @dataclass(frozen=True)
@@ -77,7 +77,7 @@ def read_weights(unread: LazyNetwork, conversion: Conversion | None, *, origin: 
     conversion = conversion or Conversion()
     recipes = _plan(unread, conversion)
     size = sum(each.source.numel() * each.dtype.itemsize for each in recipes if each.is_plain)
-    is_read = size <= MAX_READ * total_bytes() or size > start_cache().limit
+    is_read = size <= MAX_DIRECT_READ_FRACTION * total_bytes() or size > start_cache().limit
     weights = {each.name: each.source.load(each.dtype) for each in recipes if each.is_plain and is_read}
     others = [each for each in recipes if each.name not in weights]
 
@@ -116,11 +116,11 @@ def _plan(unread: LazyNetwork, conversion: Conversion) -> list[_Recipe]:
 
 def _narrow_lazy_network(unread: LazyNetwork, precision: str | None) -> set[str]:
     """Give a network the layers of a precision, and return the names of the unread weights in float8."""
-    names = {f"{path}.weight" for path in layers_to_narrow(unread.network, precision)} & unread.tensors.keys()
+    names = {f"{path}.weight" for path in layers_to_quantize(unread.network, precision)} & unread.tensors.keys()
     for name in names:  # their placeholders would be narrowed for nothing
         layer = unread.network.get_submodule(_layer_of(name))
         layer.weight = nn.Parameter(layer.get_parameter("weight").to("meta"), requires_grad=False)
-    narrow_layers(unread.network, precision)
+    quantize_layers(unread.network, precision)
     return names
 
 
@@ -140,7 +140,7 @@ def _convert(recipes: list[_Recipe], key: Callable[[], str]) -> dict[str, Tensor
         return_freed_memory()
 
     cache = start_cache(threads=torch.get_num_threads())
-    if MIN_CACHED <= size <= cache.limit and (entry := cache.fetch(key(), pieces, size=size)):
+    if MIN_CACHED_BYTES <= size <= cache.limit and (entry := cache.fetch(key(), pieces, size=size)):
         return _tensors_in(entry, outlines)
     # Allocated first: between temporary tensors, they would keep the heap from shrinking.
     weights = {name: torch.empty(each.shape, dtype=each.dtype) for name, each in outlines.items()}

@@ -17,7 +17,7 @@ from aiprod_components.files.unfinished_downloads import check_download
 from aiprod_components.models.tensor_file import read_tensor
 
 MAGIC = b"GGUF"  # the first bytes of every GGUF file
-HEAD = 1 << 24  # bytes copied as the header; enough, since a diffusion transformer's header holds no tokenizer
+HEADER_BYTES = 1 << 24  # bytes copied as the header; enough, since a diffusion transformer's header holds no tokenizer
 
 
 def read_gguf(file: Path) -> dict[str, Tensor]:
@@ -35,7 +35,7 @@ def _list_entries(file: Path) -> list[Any]:
     from gguf import GGUFReader
 
     with file.open("rb") as content, NamedTemporaryFile() as copy:
-        head = content.read(HEAD)
+        head = content.read(HEADER_BYTES)
         copy.write(head)
         copy.truncate(file.stat().st_size)  # extend the copy to the real size, as a sparse file
         copy.flush()

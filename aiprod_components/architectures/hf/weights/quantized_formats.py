@@ -15,7 +15,7 @@ from pydantic import BaseModel, ValidationError, model_validator
 from torch import Tensor
 
 from aiprod_components.architectures.hf.weights.quantized_weights import Int8, Nvfp4, QuantizedWeight
-from aiprod_components.architectures.hf.weights.single_header import WHOLE
+from aiprod_components.architectures.hf.weights.single_header import TRANSFORMER_PREFIX
 from aiprod_components.errors import CheckpointError, repair_hint
 from aiprod_components.kernels.nvfp4 import BLOCK
 from aiprod_components.models.lazy_tensors import LazyTensor
@@ -23,17 +23,17 @@ from aiprod_components.models.tensor_file import TensorFile
 
 INT8 = "int8_tensorwise"  # despite its name, it may have one scale per row
 NVFP4 = "nvfp4"
-GROUPS = (4, 16, 64, 256, 1024, 4096)  # the valid group sizes of the ConvRot rotation
+ROTATION_GROUP_SIZES = (4, 16, 64, 256, 1024, 4096)  # the valid group sizes of the ConvRot rotation
 TILE_ROWS, TILE_BLOCKS = 128, 4  # cuBLAS stores NVFP4's block scales in tiles of this size, and so do the files
 # The hint at the end of each error message.
-WAY_OUT = f"name a file in bfloat16, float8, scaled float8, GGUF, or ComfyUI's {INT8} or {NVFP4}"
+FORMATS_HINT = f"name a file in bfloat16, float8, scaled float8, GGUF, or ComfyUI's {INT8} or {NVFP4}"
 
 # Takes a name within a layer, such as "weight_scale". Removes that tensor from the file's tensors and returns it, or
 # None.
-Take = Callable[[str], LazyTensor | None]
+PopTensor = Callable[[str], LazyTensor | None]
 
 
-class _Mark(BaseModel, extra="ignore"):
+class _LayerMetadata(BaseModel, extra="ignore"):
     """A layer's quantization metadata. Converters add fields of their own, which ComfyUI ignores too."""
 
     format: str | None = None
@@ -48,10 +48,10 @@ class _Mark(BaseModel, extra="ignore"):
         return fields["params"] | fields if is_nested else fields
 
 
-class _Marks(BaseModel, extra="ignore"):
+class _FileMetadata(BaseModel, extra="ignore"):
     """The header's `_quantization_metadata`: a mark for each layer name."""
 
-    layers: dict[str, _Mark] = {}
+    layers: dict[str, _LayerMetadata] = {}
 
 
 class QuantizedReader:
@@ -75,18 +75,18 @@ class QuantizedReader:
             raise self._error(f"{key} in the format {mark.format[:80]}, which is not read")
         return formats[mark.format](key, stored[key], mark, lambda name: stored.pop(f"{layer}.{name}", None))
 
-    def _open_int8(self, key: str, codes: LazyTensor, mark: _Mark, take: Take) -> QuantizedWeight:
+    def _open_int8(self, key: str, codes: LazyTensor, mark: _LayerMetadata, take: PopTensor) -> QuantizedWeight:
         if codes.dtype != torch.int8 or codes.ndim != 2:
             raise self._error(f"{key} as {codes.dtype} of shape {tuple(codes.shape)}, which is no matrix of int8")
         columns = codes.shape[1]
         scale = self._take_row_scales(key, take, "weight_scale", rows=len(codes))
         group = mark.convrot_groupsize if mark.convrot else None
-        if group is not None and (group not in GROUPS or columns % group):
-            expected = f"a power of 4 up to {GROUPS[-1]} that divides its {columns} columns"
+        if group is not None and (group not in ROTATION_GROUP_SIZES or columns % group):
+            expected = f"a power of 4 up to {ROTATION_GROUP_SIZES[-1]} that divides its {columns} columns"
             raise self._error(f"{key} with convrot_groupsize {group}, and not {expected}")
         return QuantizedWeight.of(Int8(group), {"weight": codes, "scale": scale}, {}, dtype=self._dtype)
 
-    def _open_nvfp4(self, key: str, codes: LazyTensor, mark: _Mark, take: Take) -> QuantizedWeight:
+    def _open_nvfp4(self, key: str, codes: LazyTensor, mark: _LayerMetadata, take: PopTensor) -> QuantizedWeight:
         if codes.dtype != torch.uint8 or codes.ndim != 2 or 2 * codes.shape[1] % BLOCK:
             raise self._error(f"{key} as {codes.dtype} of shape {tuple(codes.shape)}, which is no matrix of NVFP4's blocks")
         if mark.convrot:
@@ -103,14 +103,14 @@ class QuantizedReader:
         shared = {} if of_inputs is None else {"column_scale": of_inputs.float()}
         return QuantizedWeight.of(Nvfp4(), by_rows, shared, dtype=self._dtype)
 
-    def _take_row_scales(self, key: str, take: Take, name: str, *, rows: int) -> Tensor:
+    def _take_row_scales(self, key: str, take: PopTensor, name: str, *, rows: int) -> Tensor:
         if (scale := take(name)) is None:
             raise self._error(f"{key} without its {name}")
         if scale.numel() != 1 and scale.shape not in ((rows,), (rows, 1)):
             raise self._error(f"{key} with a {name} of shape {tuple(scale.shape)}, and not one for the weight or each row")
         return scale.float().reshape(-1, 1).expand(rows, 1)
 
-    def _take_block_scales(self, key: str, take: Take, *, rows: int, blocks: int) -> Tensor:
+    def _take_block_scales(self, key: str, take: PopTensor, *, rows: int, blocks: int) -> Tensor:
         """Return the bits of each block's scale, by rows."""
         if (tiled := take("weight_scale")) is None:
             raise self._error(f"{key} without its weight_scale")
@@ -121,21 +121,21 @@ class QuantizedReader:
         tiles = tiled.view(torch.uint8).reshape(down, across, TILE_ROWS // 4, 4, TILE_BLOCKS)
         return rearrange(tiles, "down across row quarter block -> (down quarter row) (across block)")[:rows, :blocks]
 
-    def _read_mark(self, layer: str) -> _Mark:
+    def _read_mark(self, layer: str) -> _LayerMetadata:
         try:
-            if mark := self._header_marks.get(layer) or self._header_marks.get(layer.removeprefix(WHOLE)):
+            if mark := self._header_marks.get(layer) or self._header_marks.get(layer.removeprefix(TRANSFORMER_PREFIX)):
                 return mark
             if (key := f"{layer}.comfy_quant") not in self._file.entries:
-                return _Mark()
+                return _LayerMetadata()
             text = self._file.read(key).flatten().view(torch.uint8).numpy().tobytes()
-            return _Mark.model_validate_json(text)
+            return _LayerMetadata.model_validate_json(text)
         except ValidationError as error:
             problem = f"a damaged comfy_quant or _quantization_metadata for {layer} ({error.errors()[0]['msg']})"
             raise CheckpointError(f"{self._file.path} has {problem}", hint=repair_hint(self._file.path)) from error
 
     @cached_property
-    def _header_marks(self) -> dict[str, _Mark]:
-        return _Marks.model_validate_json(self._file.metadata.get("_quantization_metadata", "{}")).layers
+    def _header_marks(self) -> dict[str, _LayerMetadata]:
+        return _FileMetadata.model_validate_json(self._file.metadata.get("_quantization_metadata", "{}")).layers
 
     def _error(self, held: str) -> CheckpointError:
-        return CheckpointError(f"{self._file.path} holds {held}; {WAY_OUT}")
+        return CheckpointError(f"{self._file.path} holds {held}; {FORMATS_HINT}")

@@ -17,7 +17,7 @@ from aiprod_components.kernels.nvfp4 import Nvfp4Linear, dequantize_nvfp4
 from aiprod_components.kernels.quantized import QuantizedLinear
 from aiprod_components.models.lazy_tensors import LazyTensor
 
-SPLITS = (torch.chunk, torch.split, Tensor.chunk, Tensor.split)  # the splitting functions that keep a weight quantized
+SPLIT_FUNCTIONS = (torch.chunk, torch.split, Tensor.chunk, Tensor.split)  # the splitting functions that keep a weight quantized
 
 
 class Format(Protocol):
@@ -97,7 +97,7 @@ class QuantizedWeight(LazyTensor):
     @classmethod
     def __torch_function__(cls, func: Any, types: Any, args: Sequence[Any] = (), kwargs: Mapping[str, Any] | None = None) -> Any:
         is_by_rows = (kwargs or {}).get("dim", 0) == 0
-        if is_by_rows and func in SPLITS and len(args) == 2:
+        if is_by_rows and func in SPLIT_FUNCTIONS and len(args) == 2:
             whole, sizes = args
             pieces = {name: func(part, sizes) for name, part in whole.by_rows.items()}
             return tuple(whole.with_rows(lambda name, at=at: pieces[name][at]) for at in range(len(pieces["weight"])))

@@ -14,30 +14,34 @@ import torch
 from torch import Tensor, nn
 
 from aiprod_components.architectures.hf.folder import GGUF, open_weights, read_json
-from aiprod_components.architectures.hf.networks import UNUSED, network_class
+from aiprod_components.architectures.hf.networks import UNUSED_GATE_LAYERS, network_class
 from aiprod_components.architectures.hf.weights.gguf_file import read_gguf
 from aiprod_components.architectures.hf.weights.quantized_formats import QuantizedReader
-from aiprod_components.architectures.hf.weights.single_header import WHOLE, FileForm, find_quantized, select_keys
+from aiprod_components.architectures.hf.weights.single_header import TRANSFORMER_PREFIX, FileAdapter, find_quantized, select_keys
 from aiprod_components.architectures.hf.weights.weight_sources import Extension, LazyNetwork, build_empty, open_encoder
 from aiprod_components.errors import CheckpointError
 from aiprod_components.models.lazy_tensors import LazyTensor, open_lazily
 
-SCALES = ("scale_weight", "weight_scale")  # the names that a layer's scale tensor has in scaled FP8 files
-LANGUAGE_MODEL = ("model.embed_tokens.", "model.layers.", "model.norm.")  # key prefixes of a language model, as ComfyUI names them
+SCALE_NAMES = ("scale_weight", "weight_scale")  # the names that a layer's scale tensor has in scaled FP8 files
+LANGUAGE_MODEL_PREFIXES = ("model.embed_tokens.", "model.layers.", "model.norm.")  # key prefixes of a language model, as ComfyUI names them
 # Diffusers has a table for each class that translates the original tensor names into its own. These classes have
 # none, so each is mapped to another class whose table fits.
-NAMED_LIKE = {"AutoencoderKLQwenImage": "AutoencoderKLWan"}
+BORROWED_NAME_TABLES = {"AutoencoderKLQwenImage": "AutoencoderKLWan"}
 # Renamings that diffusers' tables lack for the blocks of Wan 2.2's VAE. They are applied before the table.
-NESTED = {
+WAN_VAE_RENAMINGS = {
     r"(down|up)samples\.(\d+)\.\1samples\.\d+\.(resample|time_conv)": r"\1_blocks.\2.\1sampler.\3",
     r"(down|up)samples\.(\d+)\.\1samples": r"\1_blocks.\2.resnets",
     **{rf"(resnets\.\d+)\.residual\.{at}": rf"\1.{name}" for at, name in ((0, "norm1"), (2, "conv1"), (3, "norm2"), (6, "conv2"))},
     r"(resnets\.\d+)\.shortcut": r"\1.conv_shortcut",
 }
 # Renamings that diffusers' tables lack for LTX-2.3 and later. They are applied after the table.
-ADDED = {r"prompt_adaln_single\.": "prompt_adaln.", r"up_blocks\.7\.": "up_blocks.3.upsamplers.0.", r"up_blocks\.8\.": "up_blocks.3."}
+LTX2_RENAMINGS = {
+    r"prompt_adaln_single\.": "prompt_adaln.",
+    r"up_blocks\.7\.": "up_blocks.3.upsamplers.0.",
+    r"up_blocks\.8\.": "up_blocks.3.",
+}
 # Tensor names that reveal an unsupported kind of file, each with its error message.
-UNREAD = {
+UNSUPPORTED_TENSORS = {
     r"^decoder\.conv_in_x_t\.": "has LTX-2.5's diffusion decoder, which is not served; "
     "name ltx-2.5-video-vae-conv-bf16.safetensors, or leave vae out",
 }
@@ -53,7 +57,7 @@ def open_single_file(
     dtype: torch.dtype,
     used: str | None = None,
     extension: Extension | None = None,
-    form: FileForm | None = None,
+    form: FileAdapter | None = None,
 ) -> LazyNetwork:
     """Open a safetensors file lazily. Raises CheckpointError unless it fits the config in the folder `part`.
 
@@ -61,7 +65,7 @@ def open_single_file(
     adds layers that the class lacks, and `form` describes other differences between the file and the class.
     """
     tensors: dict[str, Any] = _open_scaled(file, part.name, form, dtype=dtype)
-    for pattern, error in UNREAD.items():
+    for pattern, error in UNSUPPORTED_TENSORS.items():
         if any(re.search(pattern, key) for key in tensors):
             raise CheckpointError(f"{file} {error}")
     if kind[0] == "transformers" and form is None:
@@ -75,7 +79,7 @@ def open_single_file(
 
 def _nest_language_model(tensors: dict[str, T], used: str | None) -> dict[str, T]:
     """Return a language model in ComfyUI's names as the module `used` of a multimodal one, and other tensors as they are."""
-    own = [key for key in tensors if key.startswith(LANGUAGE_MODEL)]
+    own = [key for key in tensors if key.startswith(LANGUAGE_MODEL_PREFIXES)]
     if used is None or not own:
         return tensors
     return {f"model.{used}.{key.removeprefix('model.')}": tensors[key] for key in own}
@@ -85,7 +89,7 @@ def load_gguf(file: Path, part: Path, kind: tuple[str, str], *, dtype: torch.dty
     """Load a transformer for inference, which stays quantized. Raises CheckpointError unless the file fits the config in `part`."""
     from diffusers.quantizers.quantization_config import GGUFQuantizationConfig
 
-    stored = {key.removeprefix(WHOLE): tensor for key, tensor in read_gguf(file).items()}
+    stored = {key.removeprefix(TRANSFORMER_PREFIX): tensor for key, tensor in read_gguf(file).items()}
     empty = build_empty(part, kind, dtype=dtype)
     known = set(empty.state_dict())
     tensors = _fitted(stored, empty, file, part, extension)
@@ -116,7 +120,7 @@ def _fitted(tensors: dict[str, T], network: nn.Module, file: Path, part: Path, e
     if extension is not None:
         named = extension.fit(network, named)
     expected = network.state_dict()
-    tensors = {key: tensor for key, tensor in named.items() if key in expected or not UNUSED.search(key)}
+    tensors = {key: tensor for key, tensor in named.items() if key in expected or not UNUSED_GATE_LAYERS.search(key)}
     if error := _misfit({key: tuple(getattr(each, "quant_shape", each.shape)) for key, each in tensors.items()}, expected):
         raise CheckpointError(
             f"{file} {error}; name a file of this model's {part.name}, in bfloat16, float16, float8, scaled float8, int8, NVFP4 or GGUF"
@@ -132,7 +136,7 @@ def read_directly(file: Path, keys: Collection[str]) -> dict[str, Tensor] | None
     return {key: stored.read(key) for key in keys} if stored.entries.keys() >= set(keys) else None
 
 
-def _open_scaled(file: Path, part: str, form: FileForm | None, *, dtype: torch.dtype) -> dict[str, LazyTensor]:
+def _open_scaled(file: Path, part: str, form: FileAdapter | None, *, dtype: torch.dtype) -> dict[str, LazyTensor]:
     """Open the weights, each multiplied by its scale if it has one. A scale that is not used so stays, and is refused as unknown."""
     opened = open_weights(file)
     stored = open_lazily(opened)
@@ -146,11 +150,11 @@ def _open_scaled(file: Path, part: str, form: FileForm | None, *, dtype: torch.d
     tensors: dict[str, Any] = {name: stored[key] for name, key in keys.items() if key in stored}
     for key in [key for key in tensors if key.endswith(".weight")]:
         weight = tensors[key]
-        for name in (key.removesuffix("weight") + ending for ending in SCALES):
+        for name in (key.removesuffix("weight") + ending for ending in SCALE_NAMES):
             if name in tensors and tensors[name].numel() in (1, len(weight)):
                 weight = (weight.float() * tensors.pop(name).float().reshape(-1, *[1] * (weight.ndim - 1))).to(dtype)
         tensors[key] = weight
-    if unused := next((key for key in tensors if key.rpartition(".")[2].startswith(SCALES)), None):
+    if unused := next((key for key in tensors if key.rpartition(".")[2].startswith(SCALE_NAMES)), None):
         raise CheckpointError(
             f"{file} holds {unused}, a scale for blocks of a weight; name a file with one for each weight or row, or GGUF"
         )
@@ -159,16 +163,16 @@ def _open_scaled(file: Path, part: str, form: FileForm | None, *, dtype: torch.d
 
 def _translate(tensors: dict[str, T], file: Path, part: Path, kind: str, *, known: Mapping[str, Tensor]) -> dict[str, T]:
     tables = import_module("diffusers.loaders.single_file_model").SINGLE_FILE_LOADABLE_CLASSES
-    if known.keys() <= tensors.keys() or (table := tables.get(NAMED_LIKE.get(kind, kind))) is None:
+    if known.keys() <= tensors.keys() or (table := tables.get(BORROWED_NAME_TABLES.get(kind, kind))) is None:
         return tensors
     if kind == "AutoencoderKLWan":
-        tensors = _renamed(tensors, NESTED)
+        tensors = _renamed(tensors, WAN_VAE_RENAMINGS)
     originals = set(tensors)
     try:
         named = table["checkpoint_mapping_fn"](checkpoint=tensors, config=read_json(part / "config.json"))
     except Exception as error:  # it raises anything for names that it does not expect
         raise CheckpointError(f"{file} is no {kind} ({type(error).__name__}: {str(error)[:200]}); name a file of this model") from error
-    named = _renamed(named, ADDED)
+    named = _renamed(named, LTX2_RENAMINGS)
     # The tables take out what they translate, all but those that only rename.
     return named if tensors.keys() & originals == originals else {**tensors, **named}
 

@@ -16,9 +16,9 @@ if TYPE_CHECKING:
     from torch import Tensor
 
 # The key prefixes of the transformer and the VAE in an all-in-one checkpoint.
-WHOLE, WHOLE_VAE = "model.diffusion_model.", "vae."
+TRANSFORMER_PREFIX, VAE_PREFIX = "model.diffusion_model.", "vae."
 # Tensors to ignore: format markers, activation scales (activations are not quantized here), and an embedded tokenizer.
-NO_WEIGHTS = re.compile(r"(^|\.)(scaled_fp8|comfy_quant|scale_input|input_scale|spiece_model|tekken_model|tokenizer_json)$")
+IGNORED_TENSORS = re.compile(r"(^|\.)(scaled_fp8|comfy_quant|scale_input|input_scale|spiece_model|tekken_model|tokenizer_json)$")
 # Other networks in ComfyUI's files, also ignored: LTX-2's connectors, which come from the folder, and Gemma's unused encoders.
 OTHER_NETWORKS = re.compile(r"_embeddings_connector\.|^(text_embedding_projection|vision_model|audio_model)\.")
 # The weights inside a network's numbered blocks. Only these may stay quantized.
@@ -32,7 +32,7 @@ Shapes = Mapping[str, tuple[int, ...]]
 
 
 @dataclass(frozen=True)
-class FileForm:
+class FileAdapter:
     """How a part's single files differ from its class, beyond what diffusers' renaming tables cover.
 
     - `reshape` adapts a network without weights to the shapes in the file.
@@ -53,17 +53,17 @@ class QuantizedSize:
     size: int
 
 
-def select_keys(header: Header, part: str, form: FileForm | None = None) -> dict[str, str]:
+def select_keys(header: Header, part: str, form: FileAdapter | None = None) -> dict[str, str]:
     """Map the name of each weight and scale within a part, such as `vae`, to its key in the file."""
-    prefix = WHOLE_VAE if part == "vae" else WHOLE
-    keys = [key for key in header if not NO_WEIGHTS.search(key) and not OTHER_NETWORKS.search(key)]
+    prefix = VAE_PREFIX if part == "vae" else TRANSFORMER_PREFIX
+    keys = [key for key in header if not IGNORED_TENSORS.search(key) and not OTHER_NETWORKS.search(key)]
     prefixed = [key for key in keys if key.startswith(prefix)]
     named = {key.removeprefix(prefix): key for key in sorted(prefixed or keys)}
     unused = form and form.unused
     return {name: key for name, key in named.items() if not (unused and re.search(unused, name))}
 
 
-def find_quantized(header: Header, part: str, form: FileForm | None = None) -> dict[str, QuantizedSize]:
+def find_quantized(header: Header, part: str, form: FileAdapter | None = None) -> dict[str, QuantizedSize]:
     """Return the weights that stay in int8 or NVFP4, by their keys.
 
     They are the matrices in the blocks of a transformer or a text encoder. The few other layers are

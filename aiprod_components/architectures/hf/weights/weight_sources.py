@@ -17,7 +17,7 @@ import torch
 from torch import Tensor, nn
 
 from aiprod_components.architectures.hf.folder import open_weights, weight_files
-from aiprod_components.architectures.hf.networks import UNUSED, load_errors, load_network, network_class
+from aiprod_components.architectures.hf.networks import UNUSED_GATE_LAYERS, load_errors, load_network, network_class
 from aiprod_components.architectures.hf.outline import build_network
 from aiprod_components.architectures.hf.weights.quantized_weights import QuantizedWeight
 from aiprod_components.models.lazy_tensors import LazyTensor, as_lazy, open_lazily
@@ -125,7 +125,7 @@ def _identity(tensor: Tensor) -> object:
 def _match_by_names(tensors: Mapping[str, LazyTensor], network: Any, *, dtype: torch.dtype) -> LazyNetwork | None:
     """Pair a network of diffusers with its tensors. None: they have other names or shapes."""
     expected = network.state_dict(keep_vars=True)
-    ignored = (UNUSED, *(network._keys_to_ignore_on_load_unexpected or ()))  # the declarations have no public names
+    ignored = (UNUSED_GATE_LAYERS, *(network._keys_to_ignore_on_load_unexpected or ()))  # the declarations have no public names
     if any(key not in tensors or tensors[key].shape != weight.shape for key, weight in expected.items()):
         return None
     if not all(any(re.search(pattern, key) for pattern in ignored) for key in tensors.keys() - expected.keys()):

@@ -159,7 +159,7 @@ def test_an_attention_package_is_skipped_when_missing_and_fails_when_broken(
 
 @pytest.mark.parametrize(("model", "architecture"), [("miniature", "aiprod"), ("wan", "diffusers"), ("ltx2", "ltx2")])
 def test_no_option_that_changes_the_computation_lacks_a_check(model: str, architecture: str) -> None:
-    options = ARCHITECTURES[architecture].options.__dataclass_fields__.keys() - NOT_COMPUTING - {"choices", "on_the_hub"}
+    options = ARCHITECTURES[architecture].options.__dataclass_fields__.keys() - NOT_COMPUTING - {"choices", "hub_options"}
     assert "kernel attend_blocks" in CHECKS  # which is what `sparsity` adds
     assert options - {"sparsity"} <= {name.split()[1] for name in CHECKS if name.startswith(model)}
 

@@ -6,10 +6,10 @@ import torch
 from aiprod.training.miniature.world.render import render
 from aiprod.training.miniature.world.scenes import CAMERAS, Scene, SceneObject
 from aiprod.training.pretrain.camera_moves import CameraMotion, camera_motion, simulate_move, still_spans
-from aiprod_components.families.cameras import MOVES
+from aiprod_components.families.cameras import CAMERA_MOVES
 
 
-@pytest.mark.parametrize("move", MOVES)
+@pytest.mark.parametrize("move", CAMERA_MOVES)
 def test_a_spot_moves_as_under_that_camera(move):
     frames = torch.zeros(5, 96, 128, 3, dtype=torch.uint8)
     frames[:, 40:56, 56:72] = 255

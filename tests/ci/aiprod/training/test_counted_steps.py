@@ -15,7 +15,7 @@ from aiprod.training.finetune.planner import make_recipe
 from aiprod.training.hooks import hooks_of
 from aiprod.training.pretrain.sizes import TINY
 from aiprod_components.architectures import make_family
-from aiprod_components.families.base import RANDOM
+from aiprod_components.families.base import RANDOM_WEIGHTS
 from aiprod_components.families.training import Placement
 from aiprod_components.models.aiprod_v2.backbone import HybridBackbone
 from aiprod_components.models.checkpoint import save_model
@@ -83,7 +83,7 @@ def test_the_estimate_of_a_fine_tuning_is_that_of_a_counted_pass(case, tmp_path)
     precision, patch = case.split()
     config = replace(TINY.backbone, latent_channels=256, width=384, attention_blocks=2, patch=int(patch))
     save_model(HybridBackbone(config), tmp_path / "denoiser")
-    family = replace(make_family("aiprod", weights=RANDOM), replaced={"denoiser": tmp_path})
+    family = replace(make_family("aiprod", weights=RANDOM_WEIGHTS), replaced_folders={"denoiser": tmp_path})
     video = VideoShape(97, 512, 768, 24.0)
     wishes = {"data": "clips", "kind": "full", "device": "cuda", "precision": precision, "batch": 1, "checkpointing": False}
     needs = estimate_run(make_recipe(wishes, family), family, [Clip(row=None, digest="", film=None, bucket=video)])

@@ -26,7 +26,7 @@ from aiprod.training.pretrain.text import CachedPromptEncoder, HiddenStateCache
 from aiprod_components.architectures import make_family
 from aiprod_components.calls import EncodePrompt
 from aiprod_components.errors import CheckpointError, InvalidRequestError
-from aiprod_components.families.cameras import MOVES
+from aiprod_components.families.cameras import CAMERA_MOVES
 from aiprod_components.local import LocalStages, NoProgress
 from aiprod_components.media.frames import to_unit
 from aiprod_components.models.text.video_vocabulary import match_terms
@@ -132,7 +132,7 @@ def test_a_finished_model_gets_the_optional_loras(cameras, copied, footage, tmp_
     result = run("train", str(copied.run), *settings, *(f"{name}={folder}" for name, folder in args.items()))
     assert result.exit_code == 0, result.output
     family = make_family("aiprod", weights=str(copied.model), **args)
-    assert {lora.camera for lora in family.loras.values()} - {None} == (set(MOVES) if cameras == "cameras" else {"jib_up"})
+    assert {lora.camera for lora in family.loras.values()} - {None} == (set(CAMERA_MOVES) if cameras == "cameras" else {"jib_up"})
     assert all(family.lora(name).control == name for name in ("depth", "pose", "detail"))
     (call,) = (
         step.call for step in parse_request({"prompt": "a street, jib up"}, family=family).plan(family).steps if step.stage_id == "denoiser"

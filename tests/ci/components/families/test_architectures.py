@@ -5,15 +5,15 @@ from typing import Annotated, get_args, get_origin, get_type_hints
 
 import pytest
 
-from aiprod_components.architectures import ARCHITECTURES, FOLDERS
+from aiprod_components.architectures import ARCHITECTURES, SUBPACKAGES
 from aiprod_components.architectures.ltx2 import negative_prompt
-from aiprod_components.families.architecture import EXTRAS, Lazy
+from aiprod_components.families.architecture import COMMON_ARGS, Lazy
 from aiprod_components.pipelines import PIPELINES
 from aiprod_components.stage_table import STAGES
 from deployments.config.settings import CommonArgs, FamilyArgs
 
 
-@pytest.mark.parametrize("name", FOLDERS)
+@pytest.mark.parametrize("name", SUBPACKAGES)
 def test_all_that_a_record_names_can_be_loaded(name):
     record = ARCHITECTURES[name]
     named = [value for field in fields(record) if isinstance(value := getattr(record, field.name), Lazy)]
@@ -28,7 +28,7 @@ def test_every_stage_and_pipeline_belongs_to_an_architecture():
 
 def test_a_config_takes_the_extras_and_every_option_and_describes_each():
     options = {option for each in ARCHITECTURES.values() for option in each.options.names()}
-    assert CommonArgs.model_fields.keys() == {"name", "shared_stages", *EXTRAS}
+    assert CommonArgs.model_fields.keys() == {"name", "shared_stages", *COMMON_ARGS}
     assert FamilyArgs.model_fields.keys() == {*CommonArgs.model_fields, *options}
     assert all(field.description for field in FamilyArgs.model_fields.values())
 
@@ -49,5 +49,5 @@ def test_the_negative_prompt_of_ltx2_is_that_of_diffusers_and_is_asked_for_once(
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
     ask = negative_prompt.negative_prompt.__wrapped__
     assert ask() == DEFAULT_NEGATIVE_PROMPT
-    monkeypatch.setattr(negative_prompt, "ASK", "raise SystemExit(1)")
+    monkeypatch.setattr(negative_prompt, "CHILD_PROGRAM", "raise SystemExit(1)")
     assert ask() == DEFAULT_NEGATIVE_PROMPT

@@ -157,7 +157,7 @@ def test_an_answer_that_the_text_encoder_would_not_read_to_its_end_is_not_used(
     config = (family.weights / "text_encoder.json").read_text()
     (tmp_path / "text_encoder.json").write_text(config.replace('"max_tokens": 512', '"max_tokens": 60'))
     (tmp_path / "text_encoder.safetensors").symlink_to(family.weights / "text_encoder.safetensors")
-    stage = PromptEnhancer(replace(family, replaced={"text_encoder": tmp_path}), device=CPU)
+    stage = PromptEnhancer(replace(family, replaced_folders={"text_encoder": tmp_path}), device=CPU)
     assert stage.run(EnhancePrompt(FIRST), NoProgress()) == FIRST
     assert mentions(caplog.text, f"60 tokens ... has {len(GOOD) + 1}")
 

@@ -66,7 +66,7 @@ def test_an_outages_jobs_are_retried_checked_again_and_billed(tmp_path, moderato
 
 
 def test_a_retry_asks_another_server_again_whose_answer_was_lost(tmp_path, monkeypatch):
-    monkeypatch.setattr(engine, "ASKING_SECONDS", 0.05)
+    monkeypatch.setattr(engine, "JOB_ID_WAIT_SECONDS", 0.05)
     with running(VllmOmni()) as other:
         other.answers = {"POST /v1/videos": Answer(b"{}", headers={"content-length": "2"}, cut=0)}
         families = [{"name": "h3", "url": f"{other.url}/v1", "engine": "vllm-omni"}]

@@ -200,7 +200,7 @@ def test_the_fingerprint_covers_what_stages_execute(tmp_path: Path, monkeypatch:
         code = tmp_path / f"without {Path(name).stem}"
         for file in {"diffusion/samplers.py", "models/text/languages.toml", "miniature/prompts.py", "pipelines/distilled.py"} - {name}:
             write(code / file, "steps = 8")
-        monkeypatch.setattr(fingerprint, "CODE", code)
+        monkeypatch.setattr(fingerprint, "CODE_FOLDER", code)
         return make_family("miniature").fingerprint
 
     whole = fingerprint_without("")

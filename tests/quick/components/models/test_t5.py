@@ -127,7 +127,7 @@ def train_as_documented(folder: Path, *overrides: str, output: Path | None = Non
 def check_served(weights: Path, *, tokenizer: str) -> None:
     assert json.loads((weights / "text_encoder.json").read_text())["config"]["tokenizer"].startswith(tokenizer)
     assert (weights / "text_encoder.safetensors").stat().st_mode & 0o777 == 0o644
-    family = replace(make_family("aiprod", weights="random"), replaced={"text_encoder": weights})
+    family = replace(make_family("aiprod", weights="random"), replaced_folders={"text_encoder": weights})
     embeds = LocalStages(family, device=torch.device("cpu"))["text_encoder"].run(EncodePrompt(PROMPTS[0], None), NoProgress()).embeds
     assert embeds.shape[-1] == 256 and embeds.isfinite().all()
     assert "reads 512 tokens" in family.truncation("a slow dolly " * 200) and family.fingerprint

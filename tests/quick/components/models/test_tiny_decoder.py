@@ -89,7 +89,7 @@ def test_of_a_file_that_grows_too_many_frames_the_last_count(tmp_path):
 
 
 def test_a_written_decoder_has_the_published_layout(family, tmp_path):
-    write_tiny_decoder(read_tiny_decoder(family.tiny_decoder, family.tiny_latents), file := tmp_path / "own.safetensors")
+    write_tiny_decoder(read_tiny_decoder(family.tiny_decoder, family.tiny_decoder_format), file := tmp_path / "own.safetensors")
     published = {name: tensor for name, tensor in taehv_tensors("miniature").items() if name.startswith("decoder")}
     torch.testing.assert_close(load_file(file), published, atol=0, rtol=0)
 

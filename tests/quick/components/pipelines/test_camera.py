@@ -9,7 +9,7 @@ from aiprod.training.miniature.world.grammar import LANGUAGES
 from aiprod.training.miniature.world.scenes import SceneMix, sample_scene
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.families.cameras import MOVES
+from aiprod_components.families.cameras import CAMERA_MOVES
 from aiprod_components.lora.files import read_lora, save_lora
 from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.features.camera import cameras_of, choose_camera
@@ -26,7 +26,7 @@ def loras_of(family=MINIATURE, **fields):
     return {call.stage: {use.name: use.scale for use in call.loras} for call in calls if getattr(call, "loras", ())}
 
 
-@pytest.mark.parametrize("move", MOVES)
+@pytest.mark.parametrize("move", CAMERA_MOVES)
 def test_a_move_brings_what_it_needs_in_both_stages(move):
     assert loras_of(camera=move) == {"denoiser": {"patterns": 1, f"camera_{move}": 1}, "refiner": {"patterns_refiner": 1}}
 

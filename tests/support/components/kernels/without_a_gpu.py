@@ -166,7 +166,7 @@ def _ltx2(*, heads, head):
 def _h3(*, heads, head):
     from diffusers import MiniMaxH3Transformer3DModel
 
-    from aiprod_components.architectures.modular.h3_blocks import TUNING
+    from aiprod_components.architectures.modular.h3_blocks import SPEEDUPS
 
     def arguments(*, frames):
         """Return those of three words, a token of sound for each frame, and two of video. The first frame is given."""
@@ -188,7 +188,7 @@ def _h3(*, heads, head):
     width = 3 * heads * head // 4
     sizes = {"num_attention_heads": heads, "attention_head_dim": head, "hidden_size": width, "ffn_dim": 8 * width // 3}
     config = sizes | {"rope_freq_dim": head // 8, "text_dim": 8, "time_embed_hidden_dim": 8, "time_embed_dim": 8}
-    return MiniMaxH3Transformer3DModel(num_layers=1, num_refiner_layers=1, **config), TUNING.fuse_blocks, arguments
+    return MiniMaxH3Transformer3DModel(num_layers=1, num_refiner_layers=1, **config), SPEEDUPS.fuse_blocks, arguments
 
 
 MODELS = {"wan": _wan, "ltx2": _ltx2, "h3": _h3}

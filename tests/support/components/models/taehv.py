@@ -68,7 +68,7 @@ def write_taehv(folder, name, *, ending=".safetensors", widths=WIDTHS):
 @torch.inference_mode()
 def decoded_whole(family, latents):
     """Return the frames of normalized latents as bytes, T H W 3, decoded in one piece."""
-    frames = read_tiny_decoder(family.tiny_decoder, family.tiny_latents)(latents)
+    frames = read_tiny_decoder(family.tiny_decoder, family.tiny_decoder_format)(latents)
     return (frames[0].clamp(0, 1) * 255).round().byte().movedim(0, -1)
 
 

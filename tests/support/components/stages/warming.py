@@ -7,7 +7,7 @@ from unittest import mock
 
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import ConfigError
-from aiprod_components.families.base import REFINING
+from aiprod_components.families.base import REFINING_STAGES
 from aiprod_components.local import LocalStages
 from aiprod_components.stages import make_stage, stages_of
 from aiprod_components.warm_up import warm_up
@@ -25,7 +25,7 @@ def cold_stages(model: str, folder: str) -> list[str]:
     if model.endswith("-split"):
         family = make_family("it", weights=str(family.weights), split=True)
     for name in stages_of(family):
-        if not family.missing_for(REFINING if name in REFINING else [name]):
+        if not family.missing_for(REFINING_STAGES if name in REFINING_STAGES else [name]):
             stage = make_stage(name, family, device=PRETEND)
             gc.collect()  # the stage before
             MEMORY.reset_peak()

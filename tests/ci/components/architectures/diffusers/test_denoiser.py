@@ -12,7 +12,7 @@ from torch import nn
 
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.hf import preview
-from aiprod_components.architectures.hf.preview import fit_colours, photographic_noise
+from aiprod_components.architectures.hf.preview import fit_colour_map, photographic_noise
 from aiprod_components.calls import Sample
 from aiprod_components.errors import CancelledError, ConfigError, NumericalError
 from aiprod_components.local import LocalStages, NoProgress
@@ -49,7 +49,7 @@ def _no_previews() -> None:
 def work(folder_of: FolderOf) -> Work:
     """With previews, though the latents of random weights are no colours."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(preview, "MIN_EXPLAINED", float("-inf"))
+        patch.setattr(preview, "MIN_EXPLAINED_VARIANCE", float("-inf"))
         return Work(str(folder_of("wan-2.2-a14b")))
 
 
@@ -75,7 +75,7 @@ def test_every_step_is_reported_and_shown(work: Work, monkeypatch: pytest.Monkey
 
 
 def test_previews_are_made_of_packed_latents_too(folder_of: FolderOf, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(preview, "MIN_EXPLAINED", float("-inf"))
+    monkeypatch.setattr(preview, "MIN_EXPLAINED_VARIANCE", float("-inf"))
     monkeypatch.setattr("deployments.replica.progress.REPORT_SECONDS", 0.0)
     work, shown = Work(str(folder_of("flux-dev")), num_frames=1), list[torch.Tensor]()
     progress = CallProgress(lambda done, total: None, show=shown.append)
@@ -86,9 +86,9 @@ def test_previews_are_made_of_packed_latents_too(folder_of: FolderOf, monkeypatc
 @pytest.mark.slow
 @pytest.mark.parametrize("name", [name for name in LATENTS if name != "flux-2-klein"])  # which has no previews
 def test_colours_are_fitted_to_every_vae(name: str, folder_of: FolderOf, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(preview, "MIN_EXPLAINED", float("-inf"))
+    monkeypatch.setattr(preview, "MIN_EXPLAINED_VARIANCE", float("-inf"))
     vae: Any = make_family("it", weights=str(folder_of(name)), precision="float32").load("vae")
-    colours = fit_colours(vae)
+    colours = fit_colour_map(vae)
     assert colours is not None
     assert colours.channels == (vae.config.get("z_dim") or vae.config["latent_channels"])
 
@@ -134,7 +134,7 @@ class Blocks(nn.Module):
 def test_previews_have_the_colours_of_the_latents() -> None:
     mixed = torch.randn(4, 3, generator=torch.Generator().manual_seed(1))
     vae = Blocks(lambda colours: torch.einsum("kc,bcthw->bkthw", mixed, colours))
-    colours = fit_colours(vae)
+    colours = fit_colour_map(vae)
     assert colours is not None
     image = photographic_noise(9, 64)[-1:]
     shown = colours.frames(preview.normalize(vae, vae.encode(image * 2 - 1).latent_dist.mode()))
@@ -143,4 +143,4 @@ def test_previews_have_the_colours_of_the_latents() -> None:
 
 
 def test_latents_that_are_no_colours_are_not_shown() -> None:
-    assert fit_colours(Blocks(lambda colours: (1000 * colours.sum(1, keepdim=True)).sin().expand(-1, 4, -1, -1, -1))) is None
+    assert fit_colour_map(Blocks(lambda colours: (1000 * colours.sum(1, keepdim=True)).sin().expand(-1, 4, -1, -1, -1))) is None

@@ -37,7 +37,7 @@ def test_so_it_is_with_two_pools_and_with_the_block_cache(options, fields, folde
 def test_a_draft_shows_what_the_network_expects(name, folder_of):
     """One Euler step to noise level 0 arrives there."""
     served = Served(folder_of(name))
-    denoiser, euler = served.stages["denoiser"], {} if "sampler" in served.family.absent_fields else {"sampler": "euler"}
+    denoiser, euler = served.stages["denoiser"], {} if "sampler" in served.family.unsupported_fields else {"sampler": "euler"}
     whole, short = (draft_of(served, steps=None, sigmas=[1, 0.8, *rest, 0], **euler) for rest in ([0.5, 0.2], []))
     assert distance(drawn(denoiser, Pause(whole, 2)), drawn(denoiser, short)) < ROUNDING
 

@@ -87,7 +87,7 @@ def changes_for(served):
 
 
 def base_of(served):
-    needs, absent = served.family.required_fields, served.family.absent_fields
+    needs, absent = served.family.required_fields, served.family.unsupported_fields
     images = {name: sent(pattern(served.side)) for name, field in (("input_reference", "image"), ("last_frame",) * 2) if field in needs}
     return {"num_inference_steps": 3, **images} | ({} if "guidance_scale" in absent else {"guidance_scale": 2})
 

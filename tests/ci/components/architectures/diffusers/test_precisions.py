@@ -13,7 +13,7 @@ from aiprod_components.architectures import make_family
 from aiprod_components.architectures.diffusers.family import DiffusersFamily
 from aiprod_components.architectures.hf import placement
 from aiprod_components.architectures.hf.options import PRECISIONS
-from aiprod_components.families.options import FLOAT8, PRODUCTS
+from aiprod_components.families.options import FLOAT8, FLOAT8_PRODUCTS
 from aiprod_components.local import LocalStages
 from testbed.models.tiny_diffusers import MODELS
 from testbed.models.true_sizes import bytes_in_bfloat16, true_networks
@@ -45,10 +45,10 @@ def _any_width(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_every_step_in_every_precision_is_near_that_of_the_wider_one(name: str, folder_of: FolderOf) -> None:
     families = {precision: family_of(folder_of(name), precision) for precision in PRECISIONS}
     made = {precision: run_steps(plan_small_video(family), LocalStages(family, device=CPU)) for precision, family in families.items()}
-    for narrow, wide in (("bfloat16", "float32"), (FLOAT8, "bfloat16"), (PRODUCTS, "bfloat16")):
+    for narrow, wide in (("bfloat16", "float32"), (FLOAT8, "bfloat16"), (FLOAT8_PRODUCTS, "bfloat16")):
         apart = distances(made[narrow], made[wide])
         assert max(apart.values()) < NEAR and apart["prompt"] > 0 and apart["draft"] > 0, (narrow, apart)
-    assert distances(made[PRODUCTS], made[FLOAT8])["draft"] > 0
+    assert distances(made[FLOAT8_PRODUCTS], made[FLOAT8])["draft"] > 0
 
 
 @pytest.mark.parametrize("name", slow_but(MODELS, "flux-dev"))
@@ -70,7 +70,7 @@ def test_a_lora_changes_narrow_weights_like_wide_ones(name: str, folder_of: Fold
         return run_steps(cut_after(plan, {"denoiser"}), LocalStages(family, device=CPU))
 
     plain, changed = draft("bfloat16"), draft("bfloat16", "style")
-    for precision in (FLOAT8, PRODUCTS):
+    for precision in (FLOAT8, FLOAT8_PRODUCTS):
         narrow = draft(precision, "style")
         assert distances(narrow, changed)["draft"] < distances(narrow, plain)["draft"], precision
 

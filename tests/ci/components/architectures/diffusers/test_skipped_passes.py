@@ -38,7 +38,7 @@ def wan(serve):
 
 def blocks_of(served):
     (transformer,) = served.stages["denoiser"]._transformers.modules.values()
-    build = served.family.build
+    build = served.family.transformer_layout
     return [block for name in filter(None, (build.early_blocks, *build.blocks)) for block in getattr(transformer, name)]
 
 
@@ -48,13 +48,13 @@ ONE_TRANSFORMER = [name for name in MODELS | VARIANTS if "a14b" not in name and 
 @pytest.mark.parametrize("name", slow_but(ONE_TRANSFORMER, "wan-2.2-5b"))
 def test_a_skipped_pass_adds_the_last_residual_and_computes_no_block(name, serve):
     served = serve(name)
-    denoiser, build, blocks = served.stages["denoiser"], served.family.build, blocks_of(served)
+    denoiser, build, blocks = served.stages["denoiser"], served.family.transformer_layout, blocks_of(served)
     exact, fast = draft_of(served, steps=5), draft_of(served, **FAST)
-    patterns = PATTERNS[: 1 if build.guides_in_rows else exact.passes]
+    patterns = PATTERNS[: 1 if build.batches_guidance else exact.passes]
     with replacing_results(blocks[0], blocks[-1], patterns, streams={build.stream: "hidden_states"}, text_first=build.text_first):
         expected = drawn(denoiser, exact)
     computed = []
-    with blocks[0].register_forward_hook(lambda *_: computed.append(exact.passes if build.guides_in_rows else 1)):
+    with blocks[0].register_forward_hook(lambda *_: computed.append(exact.passes if build.batches_guidance else 1)):
         assert torch.equal(drawn(denoiser, fast), expected)
     assert sum(computed) == fast.work(served.family.grid).network_calls == 2 * exact.passes
     assert not torch.equal(drawn(denoiser, exact), expected)
@@ -70,7 +70,7 @@ def test_every_list_of_blocks_is_skipped_as_the_price_says(name, serve):
         blocks[0].register_forward_hook(lambda *_, key=key: computed.update([key]))
     drawn(served.stages["denoiser"], call := draft_of(served, **FAST))
     priced = call.work(served.family.grid).network_calls
-    assert len(lists) > 1 and computed == dict.fromkeys(lists, priced // call.passes if served.family.guides_in_rows else priced)
+    assert len(lists) > 1 and computed == dict.fromkeys(lists, priced // call.passes if served.family.batches_guidance else priced)
 
 
 def check_resuming(served, denoiser, **fields):

@@ -54,7 +54,7 @@ def test_requests_of_one_shape_share_their_passes(name, folder_of):
     states = [denoiser.start(call) for call in calls]
     while states[0].done < states[0].total:
         states = denoiser.step(states)
-    assert passes[-1] == (2 * alone if served.family.build.has_rows else alone)
+    assert passes[-1] == (2 * alone if served.family.transformer_layout.can_batch else alone)
     assert all(distance(latents_in(denoiser.finish(state)), each) < ROUNDING for state, each in zip(states, expected, strict=True))
 
 
@@ -118,7 +118,7 @@ def test_with_a_cache_latents_do_not_depend_on_other_requests(name, folder_of):
     assert torch.equal(latents_in(denoiser.finish(states[1])), alone)
     exact = drawn(plain.stages["denoiser"], call)
     transformer = next(iter(denoiser._transformers.modules.values()))
-    has_others = sum(len(getattr(transformer, each)) for each in served.family.build.blocks) > 1
+    has_others = sum(len(getattr(transformer, each)) for each in served.family.transformer_layout.blocks) > 1
     assert torch.equal(alone, exact) != has_others
     assert torch.equal(drawn(Served(folder_of(name), cache=1e-9).stages["denoiser"], call), exact), "nothing is that near"
 

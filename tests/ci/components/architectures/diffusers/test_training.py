@@ -316,7 +316,7 @@ def test_what_cannot_be_trained_is_refused_with_the_way_out(kind, words, said, c
 
 
 def test_the_models_that_are_named_as_trained_are_the_published_wans_but_vace():
-    assert set(ARCHITECTURES["diffusers"].trained) == {name for name in NAMED if name.startswith("wan") and "vace" not in name}
+    assert set(ARCHITECTURES["diffusers"].trainable_models) == {name for name in NAMED if name.startswith("wan") and "vace" not in name}
 
 
 @pytest.mark.parametrize(("network", "said"), [("text_encoder", "the encoders; add stored_as=float8"), ("transformer", "the samples; add")])

@@ -45,14 +45,14 @@ def family_of(folder, **args):
 
 @pytest.mark.slow
 def test_a_step_has_a_preview_which_ends_as_the_colours_of_the_result(folder_of, monkeypatch):
-    monkeypatch.setattr(preview, "MIN_EXPLAINED", float("-inf"))  # the latents of random weights are no colours
-    monkeypatch.setattr("aiprod_components.architectures.ltx2.denoiser.fit_colours", preview.fit_colours)
+    monkeypatch.setattr(preview, "MIN_EXPLAINED_VARIANCE", float("-inf"))  # the latents of random weights are no colours
+    monkeypatch.setattr("aiprod_components.architectures.ltx2.denoiser.fit_colour_map", preview.fit_colour_map)
     here = Counting(family_of(folder_of("2.3")))
     first = here.start(steps=2)
     (second,) = here.step(first)
     (last,) = here.step(second)
     early, late = here.stage.preview(first, second), here.stage.preview(second, last)
-    colours = preview.fit_colours(here.family.load("vae"), side=256)
+    colours = preview.fit_colour_map(here.family.load("vae"), side=256)
     assert early.shape == (2, 2, 2, 3) and torch.equal(late, colours.frames(here.stage.finish(last).video))
 
 

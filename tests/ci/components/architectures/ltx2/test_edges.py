@@ -13,7 +13,7 @@ from diffusers.pipelines.ltx2.utils import apply_image_conditioning_crf
 from PIL import Image
 
 from aiprod_components.architectures.ltx2.denoiser import LTX2FlowStage
-from aiprod_components.architectures.ltx2.state import JointState, Pinned, Stream
+from aiprod_components.architectures.ltx2.state import JointState, PinnedTokens, Stream
 from aiprod_components.architectures.ltx2.vae_encoder import LTX2VAEEncoder
 from aiprod_components.calls import Denoise, EncodeAudio, EncodeImage, Guidance, Sampling
 from aiprod_components.local import NoProgress
@@ -56,7 +56,7 @@ def test_fresh_noise_is_as_strong_as_a_token_is_free(strength: float) -> None:
     sampling = Sampling((1.0, 0.6, 0.3, 0.0), Guidance(), 0, "euler_ancestral")
     stream = Stream((1 - free) * clean + free * noise)
     for done, (sigma, following) in enumerate(((1.0, 0.6), (0.6, 0.3), (0.3, 0.0))):
-        walk = stream.start_step(sampling, done, pinned=Pinned(1 - free, clean), generator=draws)
+        walk = stream.start_step(sampling, done, pinned=PinnedTokens(1 - free, clean), generator=draws)
         assert next(walk).sigma.item() == pytest.approx(sigma)
         with pytest.raises(StopIteration) as end:
             walk.send((stream.x - clean) / sigma)
@@ -78,7 +78,7 @@ def test_an_image_is_held_by_a_sampler_that_draws_noise(desk: Desks) -> None:
         "sampler": "euler_ancestral",
     }
     stage, state = started(here, here.ask(**asked))
-    tokens, held = 2 * 2, cast(Pinned, state.pinned)
+    tokens, held = 2 * 2, cast(PinnedTokens, state.pinned)
     while state.done < state.total:
         (state,) = stage.step([state])
         assert torch.allclose(state.pictures.x[:, :tokens], held.clean[:, :tokens], atol=1e-6)

@@ -9,7 +9,7 @@ import yaml
 from ray.serve.schema import ServeDeploySchema
 
 from aiprod.capacity.gpus import GPUKind
-from aiprod.capacity.memory.fit import Saving, with_saving
+from aiprod.capacity.memory.fit import MemorySaving, with_saving
 from aiprod.capacity.rehearsal.runner import Rehearsal
 from aiprod_components.architectures import family_without_weights, make_family
 from aiprod_components.devices.vae_memory import budget_in_pool
@@ -93,7 +93,7 @@ def test_a_single_replica_with_room_on_its_gpu_can_fill_a_batch(example: str, st
 def test_one_gpu_holds_the_default_video_at_true_size_in_the_batches_of_its_example() -> None:
     config = yaml.safe_load(EXAMPLES["one-80gb"].read_text())
     args, gpu = config["applications"][0]["args"], GPUKind("H100", 85)  # sold as 80 GB, which are GiB
-    family = with_saving(family_without_weights("ltx2", hint="2.3", options=args), Saving("precision", args["precision"], ()))
+    family = with_saving(family_without_weights("ltx2", hint="2.3", options=args), MemorySaving("precision", args["precision"], ()))
     request = parse_request({"prompt": "waves", "pipeline": default_pipeline(family)}, family=family)
     rehearsal = Rehearsal(family, request.plan(family))
     shares = {each["name"]: each["ray_actor_options"].get("num_gpus") for each in stages_in(config)}

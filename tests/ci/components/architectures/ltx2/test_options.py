@@ -19,7 +19,7 @@ from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.network import JointNetwork
 from aiprod_components.architectures.ltx2.options import LTX2Options
 from aiprod_components.architectures.ltx2.text_encoder import LTX2PromptEncoder
-from aiprod_components.architectures.ltx2.tiles import LATENTS, PIXELS, TileSize, run_tiled
+from aiprod_components.architectures.ltx2.tiles import LATENT_SCALE, PIXEL_SCALE, TileSize, run_tiled
 from aiprod_components.architectures.ltx2.vae_decoder import LTX2VAEDecoder
 from aiprod_components.calls import DecodeVideo, EncodePrompt, LoraUse
 from aiprod_components.devices.vae_memory import NO_BUDGET
@@ -38,7 +38,7 @@ CPU = torch.device("cpu")
 WHOLE_FITTING = LTX2Options()
 FamilyOf = Callable[..., LTX2Family]
 
-TIGHT = TileSize(frames=9, side=5, shared_frames=4, shared_side=2)
+TIGHT = TileSize(frames=9, side=5, overlap_frames=4, overlap_side=2)
 
 
 @pytest.fixture
@@ -246,9 +246,9 @@ def test_spans_cover_the_length_with_equal_tiles_that_share_enough(size: int, sh
 def test_tiles_of_what_looks_at_no_neighbour_are_the_whole(shape: tuple[int, int, int]):
     """Any frame or pixel in the wrong place would show."""
     x = torch.randn(1, 2, *shape, generator=torch.Generator().manual_seed(0))
-    frames = torch.cat([*run_tiled(partial(map, spread), x, size=TIGHT, given=LATENTS, made=PIXELS)], dim=2)
+    frames = torch.cat([*run_tiled(partial(map, spread), x, size=TIGHT, given=LATENT_SCALE, made=PIXEL_SCALE)], dim=2)
     torch.testing.assert_close(frames, spread(x), rtol=1e-6, atol=1e-6)
-    again = torch.cat([*run_tiled(partial(map, gathered), frames, size=TIGHT, given=PIXELS, made=LATENTS)], dim=2)
+    again = torch.cat([*run_tiled(partial(map, gathered), frames, size=TIGHT, given=PIXEL_SCALE, made=LATENT_SCALE)], dim=2)
     torch.testing.assert_close(again, gathered(frames), rtol=1e-6, atol=1e-6)
 
 
@@ -268,7 +268,7 @@ def test_a_long_video_is_tiled_in_time_and_space_and_is_the_whole_one_but_near_s
     version: str, family_of: FamilyOf, monkeypatch: pytest.MonkeyPatch
 ):
     """Trap: `enable_tiling` alone leaves time whole, and the memory with it."""
-    monkeypatch.setattr(tiles, "TILE", TIGHT)
+    monkeypatch.setattr(tiles, "FIXED_TILE", TIGHT)
     vae: Any = family_of(version, precision="float32").load("vae")
     seen: list[tuple[int, ...]] = []
     latents = torch.randn(1, 128, 15, 2, 8, generator=torch.Generator().manual_seed(0))
@@ -285,7 +285,7 @@ def test_a_long_video_is_tiled_in_time_and_space_and_is_the_whole_one_but_near_s
 
 @pytest.mark.slow
 def test_an_encoder_sees_tiles_too(family_of: FamilyOf, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(tiles, "TILE", TIGHT)
+    monkeypatch.setattr(tiles, "FIXED_TILE", TIGHT)
     vae: Any = family_of(precision="float32").load("vae")
     frames = torch.rand(1, 3, 97, 32, 192, generator=torch.Generator().manual_seed(0)) * 2 - 1
     seen: list[tuple[int, ...]] = []
@@ -303,20 +303,22 @@ def test_an_encoder_sees_tiles_too(family_of: FamilyOf, monkeypatch: pytest.Monk
     [("auto", 16 * 22 * 40, False), ("auto", 16 * 22 * 40 + 1, True), ("always", 1, True), ("never", 10**9, False)],
 )
 def test_large_videos_are_tiled_unless_told_otherwise(tiling: str, latents: int, tiled: bool):
-    assert tiles.choose_tile(tiling, latents) == (tiles.TILE if tiled else tiles.WHOLE)
+    assert tiles.choose_tile(tiling, latents) == (tiles.FIXED_TILE if tiled else tiles.UNTILED)
 
 
 def test_tiles_that_fit_the_room_need_not_be_square(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(tiles, "TILE", TIGHT)
+    monkeypatch.setattr(tiles, "FIXED_TILE", TIGHT)
     x = torch.randn(1, 3, 10, 6, 8, generator=torch.Generator().manual_seed(0))
-    size = tiles.fit_tile(x, LATENTS, tiling="auto", budget=NO_BUDGET)
+    size = tiles.fit_tile(x, LATENT_SCALE, tiling="auto", budget=NO_BUDGET)
     assert (size.frames, size.side, size.width) == (7, 4, 5)
-    torch.testing.assert_close(torch.cat([*run_tiled(partial(map, spread), x, size=size, given=LATENTS, made=PIXELS)], dim=2), spread(x))
+    torch.testing.assert_close(
+        torch.cat([*run_tiled(partial(map, spread), x, size=size, given=LATENT_SCALE, made=PIXEL_SCALE)], dim=2), spread(x)
+    )
 
 
 def test_the_decoder_shows_a_tiled_video_in_full_and_what_clips_share_once(family_of: FamilyOf, monkeypatch: pytest.MonkeyPatch):
     """The first part of the second clip is shorter than what both share."""
-    monkeypatch.setattr(tiles, "TILE", TileSize(frames=3, side=4, shared_frames=1, shared_side=1))
+    monkeypatch.setattr(tiles, "FIXED_TILE", TileSize(frames=3, side=4, overlap_frames=1, overlap_side=1))
     decoder = LTX2VAEDecoder(family_of(tiling="always", precision="float32"), device=CPU)
     clips = [Latents(torch.randn(1, 128, 7, 2, 2, generator=torch.Generator().manual_seed(seed))) for seed in (0, 1)]
     overlap, shape = 25, VideoShape(num_frames=2 * 49 - 25, height=64, width=64, frame_rate=24.0)

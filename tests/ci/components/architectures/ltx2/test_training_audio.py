@@ -78,7 +78,7 @@ def test_every_layer_of_a_group_learns(wishes: dict[str, Any], layers: set[str],
 
 def test_a_run_on_all_weights_trains_the_audio_and_leaves_the_gates(plan: Planner, tmp_path: Path) -> None:
     run = plan(tmp_path, kind="full")
-    trained = replace(run.family, replaced={"transformer": train_run(run, watcher=Quiet())})
+    trained = replace(run.family, replaced_folders={"transformer": train_run(run, watcher=Quiet())})
     before, after = (family.load("transformer").state_dict() for family in (run.family, trained))
     same = {name for name in before if torch.equal(before[name], after[name])}
     assert set() < {name for name in before if "to_gate_logits" in name} <= same

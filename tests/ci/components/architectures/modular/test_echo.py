@@ -90,7 +90,7 @@ def test_a_client_finishes_a_draft_and_gets_the_video_with_audio(served_echo, or
 @pytest.mark.slow
 def test_a_draft_and_a_preview_show_what_a_step_predicts(echo, served_echo, original, monkeypatch, tmp_path):
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
-    monkeypatch.setattr(preview, "MIN_EXPLAINED", -torch.inf)  # random latents are no colours
+    monkeypatch.setattr(preview, "MIN_EXPLAINED_VARIANCE", -torch.inf)  # random latents are no colours
     denoiser = Served(echo).stages["denoiser"]
     before = denoiser.start(call_of(served_echo))
     (after,) = denoiser.step([before])

@@ -229,7 +229,7 @@ def test_a_second_start_finds_the_same_weights_in_the_start_cache(h3, files, tmp
     monkeypatch.setenv("AIPROD_START_CACHE", str(tmp_path))
     monkeypatch.setenv("AIPROD_START_CACHE_GB", "1")
     monkeypatch.setattr("aiprod_components.start_cache.FREE_FRACTION", 0)
-    monkeypatch.setattr("aiprod_components.architectures.hf.weights.conversion.MIN_CACHED", 1)
+    monkeypatch.setattr("aiprod_components.architectures.hf.weights.conversion.MIN_CACHED_BYTES", 1)
     for part in [*expected, *expected]:
         torch.testing.assert_close(family.load(part, conversion=Conversion()).state_dict(), expected[part], rtol=0, atol=0)
     assert len(list(tmp_path.glob("*.entry"))) == len(expected)

@@ -119,7 +119,7 @@ def test_a_client_sends_references(served, original, tmp_path):
 @pytest.mark.slow
 def test_a_draft_and_a_preview_show_where_a_step_heads(h3, served, monkeypatch, tmp_path):
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
-    monkeypatch.setattr(preview, "MIN_EXPLAINED", -torch.inf)  # random latents are no colours
+    monkeypatch.setattr(preview, "MIN_EXPLAINED_VARIANCE", -torch.inf)  # random latents are no colours
     denoiser = Served(h3).stages["denoiser"]
     before = denoiser.start(draft_of(served(), **BODY))
     (after,) = denoiser.step([before])

@@ -7,7 +7,7 @@ import pytest
 import torch
 from diffusers import AutoencoderKLMiniMaxH3
 
-from aiprod_components.architectures.modular.h3_tiles import decode_clip, decode_in_batches, lay_tiles
+from aiprod_components.architectures.modular.h3_tiles import decode_clip, decode_in_batches, lay_out_tiles
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.devices.detection import CPU
 from aiprod_components.local import NoProgress
@@ -30,7 +30,7 @@ def noise(*shape):
 
 def test_the_tiles_of_every_size_are_those_of_diffusers(vae):
     for side in range(64, 2017, 32):
-        rows, _ = lay_tiles(vae, height=side, width=64)
+        rows, _ = lay_out_tiles(vae, height=side, width=64)
         assert (rows.starts, [rows.size] * len(rows.starts), rows.overlaps) == vae._split_tiles(side, 256, 64)
 
 

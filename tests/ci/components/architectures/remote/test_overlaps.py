@@ -89,7 +89,7 @@ def test_the_next_job_waits_for_one_that_was_given_up(
     stage = start(family)
     server.answers = {"GET /v1/videos/video_1": Answer(b"{}", 503)}
     with monkeypatch.context() as patch:
-        patch.setattr(module, "SILENT_SECONDS", 0.0)
+        patch.setattr(module, "MAX_UNREACHABLE_SECONDS", 0.0)
         with pytest.raises(EngineError, match="has not sent this video"):
             make(family, stage=stage, **OTHER)
     video = make(family, progress=Then(engine.release.set), stage=stage, **OWN)

@@ -107,7 +107,7 @@ def test_progress_is_passed_on_and_never_falls(engine: VllmOmni, server: Server)
 
 
 def test_a_request_whose_answer_is_lost_is_not_sent_again(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "ASKING_SECONDS", 0.05)
+    monkeypatch.setattr(module, "JOB_ID_WAIT_SECONDS", 0.05)
     notes = Notes()
     server.answers = {"POST /v1/videos": Answer(b"{}", headers={"content-length": "2"}, cut=0)}
     for _ in range(2):  # the second time by another process, which finds the first one's note
@@ -195,7 +195,7 @@ def test_an_address_of_several_servers_is_noticed_before_a_video_is_made_twice(e
 def test_a_server_that_keeps_back_a_finished_video_is_not_asked_for_ever(
     engine: VllmOmni, server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(module, "SILENT_SECONDS", 0.05)
+    monkeypatch.setattr(module, "MAX_UNREACHABLE_SECONDS", 0.05)
     server.answers = {"GET /v1/videos/video_1/content": Answer(b"{}", 503)}
     with pytest.raises(EngineError, match="server has not sent this video"):
         make(family_at(server.url))

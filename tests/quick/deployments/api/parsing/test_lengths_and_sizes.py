@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.families.base import RANDOM, Limits
+from aiprod_components.families.base import RANDOM_WEIGHTS, Limits
 from aiprod_components.values import VideoShape
 from deployments.service.catalogue import describe_plan
 from deployments.service.parsing.body import Body
@@ -21,7 +21,7 @@ from tests.support.bodies import footage, picture
 from tests.support.deployments.api.asking import asked, asked_by_form, data_url
 from tests.support.wording import mentions
 
-AIPROD = make_family("aiprod", weights=RANDOM)
+AIPROD = make_family("aiprod", weights=RANDOM_WEIGHTS)
 # The limits of ltx2, which needs files.
 LONG = replace(AIPROD, name="long", limits=Limits(3601, 64, 3840, 3840 * 2176, 100, 4000, max_seconds=60.1))
 SEVERAL = RequestReader({family.name: family for family in (FAMILY, AIPROD, LONG)})

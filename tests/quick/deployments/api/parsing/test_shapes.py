@@ -57,7 +57,7 @@ def test_every_entrance_keeps_an_upright_photo_upright():
 
 def test_every_model_plans_any_photo_within_its_usual_area():
     families = [describe_model("model", kind) for kind in KINDS]
-    for family in (each for each in families if "image" not in each.absent_fields):
+    for family in (each for each in families if "image" not in each.unsupported_fields):
         area = family.video.width * family.video.height
         for aspect in (1 / 8192, 9 / 16, 1.0, 4 / 3, 2.39, 8192.0):
             request = from_photo(family, aspect)

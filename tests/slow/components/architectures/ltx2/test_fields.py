@@ -14,7 +14,7 @@ from safetensors.torch import load_file
 from aiprod.capacity.rehearsal.runner import Rehearsal
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.ltx2.options import LTX2Options
-from aiprod_components.families.architecture import SAMPLED
+from aiprod_components.families.architecture import OWN_SAMPLER_PIPELINES
 from aiprod_components.local import LocalStages, run_plan
 from aiprod_components.media.output.encode import encode_audio, encode_chunks
 from aiprod_components.pipelines.features.drafts import draft_shape
@@ -45,7 +45,7 @@ ELSEWHERE = {
     "acceleration",
     "first_frame_model",
 }
-PIPELINES = [name for name in SAMPLED if name != "optical_flow"]
+PIPELINES = [name for name in OWN_SAMPLER_PIPELINES if name != "optical_flow"]
 LORAS = {"distilled": {}, "style": {}, "jib": {"camera": "jib_up"}, **{name: {"control": name} for name in ("canny", "tracks", "flow")}}
 NEED_GUIDANCE = {"projected_guidance", "guidance_interval", "guidance_rescale"}
 SIDE, FRAMES = 64, 9

@@ -68,7 +68,7 @@ class Apart:
 
     def make(self, request: "Request", *, loras: Mapping[str, float] = NO_LORAS) -> str:
         """Return the digest of the frames that the stages make, with these LoRAs and their scales."""
-        fields = {name: value for name, value in asdict(request).items() if name not in ("with_picture", *self.family.absent_fields)}
+        fields = {name: value for name, value in asdict(request).items() if name not in ("with_picture", *self.family.unsupported_fields)}
         if self.family.own_shift is not None:
             fields["flow_shift"] = self.family.own_shift  # test_published.py compares the defaults
         if request.with_picture:

@@ -23,7 +23,7 @@ def _one_thread() -> Iterator[None]:
 def _no_previews() -> Iterator[None]:
     """Skip fitting their colours, which takes a second for each denoiser. test_denoiser.py has them."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("aiprod_components.architectures.diffusers.denoiser.fit_colours", lambda vae: None)
+        patch.setattr("aiprod_components.architectures.diffusers.denoiser.fit_colour_map", lambda vae: None)
         yield
 
 

@@ -104,7 +104,7 @@ def desk(folder_of: FolderOf) -> Callable[..., Desk]:
 def _no_previews() -> Iterator[None]:
     """Fitting their colours takes a second for each denoiser. test_abilities.py has them."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("aiprod_components.architectures.ltx2.denoiser.fit_colours", lambda vae, side: None)
+        patch.setattr("aiprod_components.architectures.ltx2.denoiser.fit_colour_map", lambda vae, side: None)
         yield
 
 

@@ -9,6 +9,6 @@ from tests.support.components.architectures.remote.engines import SECOND
 @pytest.fixture(autouse=True)
 def _impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(engine, "POLL_SECONDS", 0.01)
-    monkeypatch.setattr(deletion, "FIRST_PAUSE", 0.01)
-    monkeypatch.setattr(slots, "AWAY_SECONDS", 0.02)
+    monkeypatch.setattr(deletion, "FIRST_PAUSE_SECONDS", 0.01)
+    monkeypatch.setattr(slots, "COOLDOWN_SECONDS", 0.02)
     monkeypatch.setattr(overlaps, "CLOCK_SECONDS", SECOND)

@@ -29,7 +29,7 @@ def cache(tmp_path, monkeypatch):
     monkeypatch.setenv("AIPROD_START_CACHE", str(tmp_path / "cache"))
     monkeypatch.setenv("AIPROD_START_CACHE_GB", "1")
     monkeypatch.setattr("aiprod_components.start_cache.FREE_FRACTION", 0)
-    monkeypatch.setattr(conversion, "MIN_CACHED", 1)
+    monkeypatch.setattr(conversion, "MIN_CACHED_BYTES", 1)
     return tmp_path / "cache"
 
 

@@ -11,7 +11,7 @@ from aiprod_components.architectures import make_family
 from aiprod_components.architectures.diffusers.parts import load_part
 from aiprod_components.architectures.hf.networks import load_network
 from aiprod_components.architectures.hf.placement import place_transformer, prepare_encoder
-from aiprod_components.architectures.hf.preview import ColourMap, load_colours
+from aiprod_components.architectures.hf.preview import ColourMap, load_colour_map
 from aiprod_components.architectures.hf.weights import conversion, weight_sources
 from aiprod_components.architectures.ltx2.loader import load_transformer
 from aiprod_components.devices.detection import CPU
@@ -31,7 +31,7 @@ def cache(tmp_path, monkeypatch):
     monkeypatch.setenv("AIPROD_START_CACHE", str(tmp_path / "cache"))
     monkeypatch.setenv("AIPROD_START_CACHE_GB", "1")
     monkeypatch.setattr("aiprod_components.start_cache.FREE_FRACTION", 0)
-    monkeypatch.setattr(conversion, "MIN_CACHED", 1)
+    monkeypatch.setattr(conversion, "MIN_CACHED_BYTES", 1)
     return tmp_path / "cache"
 
 
@@ -126,8 +126,8 @@ def test_a_fused_lora_is_kept_until_its_file_changes(cache, tmp_path):
 @pytest.mark.parametrize("colours", [None, ColourMap(torch.linspace(-1, 1, 129 * 3).view(-1, 3))], ids=["none", "some"])
 def test_colours_are_fitted_once(colours, folder_of, cache):
     family = make_family("it", weights=str(folder_of("wan-2.1")))
-    load_colours(family, lambda vae: colours)
-    again = load_colours(family, lambda vae: pytest.fail("fitted again"))
+    load_colour_map(family, lambda vae: colours)
+    again = load_colour_map(family, lambda vae: pytest.fail("fitted again"))
     assert again is None if colours is None else torch.equal(again.weights, colours.weights)
 
 

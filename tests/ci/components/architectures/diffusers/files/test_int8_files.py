@@ -83,8 +83,8 @@ def test_a_second_start_finds_int8_in_the_start_cache(wan, files, tmp_path, monk
     monkeypatch.setenv("AIPROD_START_CACHE", str(tmp_path))
     monkeypatch.setenv("AIPROD_START_CACHE_GB", "1")
     monkeypatch.setattr("aiprod_components.start_cache.FREE_FRACTION", 0)
-    monkeypatch.setattr(conversion, "MIN_CACHED", 1)
-    monkeypatch.setattr(conversion, "MAX_READ", 0)
+    monkeypatch.setattr(conversion, "MIN_CACHED_BYTES", 1)
+    monkeypatch.setattr(conversion, "MAX_DIRECT_READ_FRACTION", 0)
     for _ in range(2):
         torch.testing.assert_close(load_part(family, "transformer").state_dict(), expected, rtol=0, atol=0)
         assert len(list(tmp_path.glob("*.entry"))) == 1

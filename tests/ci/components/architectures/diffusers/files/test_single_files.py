@@ -97,7 +97,7 @@ def test_a_vae_in_wan_s_own_names_is_the_folder_s(model, prefix, folder_of, tmp_
     served = Served(whole)
     published = served.family.outline("vae").config | {"base_dim": 4, "dim_mult": [1, 2, 4, 4], "num_res_blocks": 2}  # in depth
     models.lively(vae := getattr(diffusers, served.family.class_of("vae")[1]).from_config(published)).save_pretrained(whole / "vae")
-    asked = ASKED | ({} if "image" in served.family.absent_fields else {"input_reference": sent(pattern(served.side))})
+    asked = ASKED | ({} if "image" in served.family.unsupported_fields else {"input_reference": sent(pattern(served.side))})
     expected = Served(whole).make(**asked)
     tensors = {prefix + wan_vae_name(key, is_nested=model == "wan-2.2-5b"): weight for key, weight in vae.state_dict().items()}
     save_file(tensors | ({"model.diffusion_model.head.bias": torch.ones(1)} if prefix else {}), file := tmp_path / "vae.safetensors")

@@ -90,7 +90,7 @@ def test_its_memory_is_as_estimated_and_does_not_grow_with_the_length(name, file
     working = []
     for num_frames in (13, 121):
         video = VideoShape(num_frames, 704, 1280, 24.0)
-        call = DecodeTiny((TensorTree.of(([torch.zeros(1, *family.tiny_latents.grid.shape_of(video))], {})),), video)
+        call = DecodeTiny((TensorTree.of(([torch.zeros(1, *family.tiny_decoder_format.grid.shape_of(video))], {})),), video)
         working.append(rehearse(family, call)[0].working)
     estimate = make_stage("vae_decoder", family, device=torch.device("meta")).working_bytes(call)
     assert working[1] < 1.1 * working[0] and working[1] <= estimate < 1.5e9

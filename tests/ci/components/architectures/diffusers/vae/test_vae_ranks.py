@@ -80,7 +80,7 @@ def test_ranks_decode_chosen_tiles_as_one_process_does_also_after_a_cancelled_vi
 
 @pytest.mark.slow
 def test_ranks_decode_ltx2_s_tiles_as_one_process_does(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(tiles, "TILE", tiles.TileSize(frames=3, side=3, shared_frames=2, shared_side=1))
+    monkeypatch.setattr(tiles, "FIXED_TILE", tiles.TileSize(frames=3, side=3, overlap_frames=2, overlap_side=1))
     make_folder(tmp_path / "ltx2", "2.3")
     family = make_family("ltx2", weights=str(tmp_path / "ltx2"), tiling="always", precision="float32", cache=0.1)
     latents = torch.randn(1, 4, 2, 7, 128, generator=torch.Generator().manual_seed(0)).permute(0, 4, 1, 2, 3)

@@ -15,7 +15,7 @@ from aiprod_components.architectures.diffusers.vae_tiles import VAES, Mosaic
 from aiprod_components.architectures.diffusers.wan_decoder import WanDecoder, stream_frames
 from aiprod_components.architectures.diffusers.wan_layers import WAN_VAE
 from aiprod_components.architectures.hf.outline import build_network
-from aiprod_components.architectures.ltx2.tiles import LATENTS, fit_tile
+from aiprod_components.architectures.ltx2.tiles import LATENT_SCALE, fit_tile
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.devices.vae_memory import NO_BUDGET, MemoryBudget
 from aiprod_components.errors import CancelledError
@@ -75,7 +75,7 @@ def test_the_room_is_a_share_of_what_weights_leave(
 @pytest.mark.parametrize(("frames", "is_whole"), [(16, True), (17, False)])
 def test_ltx2_tiles_what_cuda_cannot_pad_on_any_gpu(frames: int, is_whole: bool):
     """At 1920x1088, diffusers' decoder pads 2**31 numbers from 129 frames on."""
-    size = fit_tile(torch.empty(1, 128, frames, 34, 60, device="meta"), LATENTS, tiling="auto", budget=MemoryBudget(1e12, 1e12))
+    size = fit_tile(torch.empty(1, 128, frames, 34, 60, device="meta"), LATENT_SCALE, tiling="auto", budget=MemoryBudget(1e12, 1e12))
     assert ((size.frames, size.side, size.width) == (frames, 34, 60)) == is_whole
 
 

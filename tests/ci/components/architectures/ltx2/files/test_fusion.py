@@ -56,9 +56,9 @@ def fused_weight(folder: Path, precision: str, *, layer: str = LAYER) -> Tensor:
     return found.weight.float() * getattr(found, "scale", 1.0)
 
 
-@pytest.mark.parametrize("part", [fusion.PART, 600], ids=["whole", "in parts"])
+@pytest.mark.parametrize("part", [fusion.CHUNK_VALUES, 600], ids=["whole", "in parts"])
 def test_a_small_lora_survives_in_the_mean_where_nearest_rounding_erases_it(part: int, write: Write, tmp_path: Path, monkeypatch):
-    monkeypatch.setattr(fusion, "PART", part)
+    monkeypatch.setattr(fusion, "CHUNK_VALUES", part)
     weight, change = write(SMALL, on_grid=True)
     assert weight.numel() > 3 * 600
     assert preserved_fraction(weight, change, rounded(fused_weight(tmp_path, "bfloat16"))) < 0.3

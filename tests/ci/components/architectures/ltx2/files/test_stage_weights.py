@@ -46,7 +46,7 @@ def test_the_same_files_elsewhere_are_the_same_weights_for_every_stage(folder_of
     family, copied = family_of(whole), shutil.copytree(whole, tmp_path / "copied")
     for stage in stages_of(family):
         given = with_weights(family, stage, copied)
-        assert given.replaced and given.fingerprint == family.fingerprint, stage
+        assert given.replaced_folders and given.fingerprint == family.fingerprint, stage
 
 
 def test_a_part_of_another_version_is_refused(folder_of: FolderOf) -> None:
