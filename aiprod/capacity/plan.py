@@ -102,9 +102,8 @@ def make_plan(scenario: Scenario, slo: Slo) -> Plan:
     if not len(columns):
         seconds = scenario.traffic.seconds
         raise InvalidRequestError(f"traffic: no request arrives within its {seconds:g} seconds; make it longer", field="seconds")
-    maximum = [
-        scenario.pools.of(stage).cores or UNLIMITED_REPLICAS for _, stage in scenario.deployments
-    ]  # more than one per core would slow each other down
+    # More than one per core would slow each other down.
+    maximum = [scenario.pools.of(stage).cores or UNLIMITED_REPLICAS for _, stage in scenario.deployments]
     search = Search(scenario.model(), slo, columns, scenario.traffic.seconds, maximum)
     replicas = search.fewest(
         [scenario.pools.of(stage).price * scenario.pools.resources_of(stage).gpus for _, stage in scenario.deployments]

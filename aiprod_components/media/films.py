@@ -30,9 +30,8 @@ from aiprod_components.values import InputImage, VideoShape, exact_rate
 
 UNREADABLE_HINT = "save it again as mp4"  # the hint in errors about a file that cannot be read
 DAY_SECONDS = 24 * 3600  # seconds
-LOCAL_FILE_LIMITS = Limits(
-    cpu_seconds=DAY_SECONDS, wall_seconds=float(DAY_SECONDS)
-)  # the sandbox's time limits; a local file may be hours long
+# The sandbox's time limits; a local file may be hours long.
+LOCAL_FILE_LIMITS = Limits(cpu_seconds=DAY_SECONDS, wall_seconds=float(DAY_SECONDS))
 MAX_SIDE = 65_536  # max width or height accepted from the sandbox
 IMAGE_ENDINGS = (".png", ".jpg", ".jpeg", ".webp", ".avif", ".heic", ".heif")
 # Patterns of the first bytes of an image, and of a film (mp4 or Matroska). HEIC and AVIF images begin with an `ftyp`
