@@ -16,7 +16,8 @@ os.environ.setdefault("OMP_WAIT_POLICY", "PASSIVE")
 # On a GPU, torch runs some small matrix products in Triton, which fails without a C compiler, so turn that off. torch
 # reads this variable at import. A user's program or Ray Train may have imported torch already, so torch's switch is
 # also set directly.
-if os.environ.setdefault("TORCH_DISABLE_NATIVE_JIT", "1") == "1" and (native := sys.modules.get("torch.backends.python_native")):
+_is_jit_disabled = os.environ.setdefault("TORCH_DISABLE_NATIVE_JIT", "1") == "1"
+if _is_jit_disabled and (native := sys.modules.get("torch.backends.python_native")):
     native.triton.enabled = False  # pyright: ignore[reportAttributeAccessIssue]
 
 # Silence xFormers' warnings. diffusers imports xFormers wherever it is installed, and a build for another torch

@@ -41,8 +41,9 @@ def calibrated_step(plan: Plan, family: Family) -> Step:
 
     Raises InvalidRequestError if the plan cannot be calibrated.
     """
-    if other := next((step.stage_id for step in plan.steps if step.other is not None), None):
-        raise InvalidRequestError(f"{other} is another model's stage; leave first_frame_model out", field="first_frame_model")
+    foreign_stage = next((step.stage_id for step in plan.steps if step.other is not None), None)
+    if foreign_stage:
+        raise InvalidRequestError(f"{foreign_stage} is another model's stage; leave first_frame_model out", field="first_frame_model")
     step = next((step for step in plan.steps if isinstance(step.call, Denoise | Sample)), None)
     if step is None:
         way_out = "name a model that is served here, and a pipeline that makes videos or images"

@@ -46,7 +46,8 @@ def find_id(typed: str, ids: Iterable[str], *, kind: str) -> str | None:
 
 def find_flaw(name: str) -> str | None:
     """Return why a name cannot be read reliably from its looks, such as an invisible character, or None."""
-    if (odd := next((each for each in name if not _is_plain(each)), None)) is not None:
+    odd = next((each for each in name if not _is_plain(each)), None)
+    if odd is not None:
         return f"has the character U+{ord(odd):04X}"
     if name != " ".join(name.split()):
         return "has a space at an end, or two in a row"

@@ -58,14 +58,14 @@ def trial_call(family: Family, name: str, *, is_small: bool = True) -> Call[Any]
 
 def _plan(family: Family, name: str, *, is_small: bool) -> Plan:
     """Plan a dummy request that includes the stage `name`."""
-    is_short = is_small and name not in REFINING_STAGES and ONE_STAGE_PIPELINE in pipelines_of(family)
-    pipeline = ONE_STAGE_PIPELINE if is_short else default_pipeline(family)
+    is_one_stage = is_small and name not in REFINING_STAGES and ONE_STAGE_PIPELINE in pipelines_of(family)
+    pipeline = ONE_STAGE_PIPELINE if is_one_stage else default_pipeline(family)
     known = fields_of(pipeline, family)
     images = {"image": {"picture": _image()}, "last_frame": _image(), "reference_images": (_image(),)}
     needed = {*family.required_fields, *(["image"] if name == "vae_encoder" else [])}
     fields: dict[str, Any] = {"prompt": "a red ball", "pipeline": pipeline, "seed": 0, **FIELDS_FOR_STAGE.get(name, {})}
     fields |= {field: value for field, value in images.items() if field in needed and field in known}
-    if "acceleration" in known:  # whatever the default is, any client may ask for the VAE
+    if "acceleration" in known:  # warm up the full VAE, which a client may ask for even if the default is the tiny decoder
         fields["acceleration"] = NO_ACCELERATION
     if pipeline == "native" and name not in SAMPLING_STAGES:  # its passes cannot be left out on the meta device, and take seconds there
         cheapest = {"num_inference_steps": family.limits.min_steps, "guidance_scale": 1.0}

@@ -32,10 +32,9 @@ from deployments.service.parsing.body import Body
 from deployments.service.parsing.request_reader import RequestReader
 
 COMPLETED = "completed"  # the status of a finished video in the API
-# How a job's measured overhead is split. The fraction BEFORE_CLAIM_FRACTION passes before a dispatcher can claim the job. IN_SLOT_FRACTION
-# passes while the job occupies one of the dispatcher's slots. The rest passes after the job's end.
-BEFORE_CLAIM_FRACTION = 0.25
-IN_SLOT_FRACTION = 0.4
+# How a job's measured overhead is split. What these two fractions leave passes after the job's end.
+BEFORE_CLAIM_FRACTION = 0.25  # passes before a dispatcher can claim the job
+IN_SLOT_FRACTION = 0.4  # passes while the job occupies one of the dispatcher's slots
 # The contention exponent (`times.Contention`) is found by bisection between 0 and MAX_EXPONENT, in BISECTION_STEPS steps.
 MAX_EXPONENT = 4.0
 BISECTION_STEPS = 12

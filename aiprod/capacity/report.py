@@ -12,6 +12,7 @@ def report_of(plan: Plan, served: ServedConfig) -> dict[str, Any]:
     """Return the JSON report of a plan. `served` is the serve config that was planned for."""
     scenario = plan.scenario
     outcome = plan.verdict.outcome
+    shared_notes = [f"{name} has a shared process; planned with pools" for name in sorted(served.shared)]
     return {
         "traffic": scenario.traffic.name,
         "seconds": scenario.traffic.seconds,
@@ -34,7 +35,7 @@ def report_of(plan: Plan, served: ServedConfig) -> dict[str, Any]:
         },
         "monolith": None if plan.monolith is None else _monolith(plan, plan.monolith),
         "sources": {"times": scenario.times.source, "pools": scenario.pools.source},
-        "notes": [*served.absent.values(), *(f"{name} has a shared process; planned with pools" for name in sorted(served.shared))],
+        "notes": [*served.absent.values(), *shared_notes],
     }
 
 

@@ -25,7 +25,8 @@ def default_request(family: Family) -> VideoRequest:
 def smallest_request(family: Family) -> VideoRequest:
     """Return the request for the shortest and smallest video, in one stage and without guidance."""
     pipeline = ONE_STAGE_PIPELINE if ONE_STAGE_PIPELINE in pipelines_of(family) else default_pipeline(family)
-    fields = {name: value for name, value in UNGUIDED.items() if name in fields_of(pipeline, family)} | _min_fields(family, pipeline)
+    unguided = {name: value for name, value in UNGUIDED.items() if name in fields_of(pipeline, family)}
+    fields = unguided | _min_fields(family, pipeline)
     # Parse once at the default size, to ask that request for its valid sides and frame counts. The first of each is the smallest.
     usual = parse_request(fields, family=family)
     size = {} if family.has_one_size else dict.fromkeys(("height", "width"), usual.sides(family)[0])
@@ -34,7 +35,8 @@ def smallest_request(family: Family) -> VideoRequest:
 
 def grey_image(family: Family) -> bytes:
     """Return a PNG of the size of the family's default video."""
-    Image.new("RGB", (family.video.width, family.video.height), "grey").save(file := io.BytesIO(), "png")
+    file = io.BytesIO()
+    Image.new("RGB", (family.video.width, family.video.height), "grey").save(file, "png")
     return file.getvalue()
 
 

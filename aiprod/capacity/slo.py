@@ -43,7 +43,9 @@ class Slo:
 
     def __str__(self) -> str:
         limits = [f"{quantile_name(quantile)}={limit:g}s" for quantile, limit in self.latency.items()]
-        return ",".join([*limits, *([] if self.errors is None else [f"errors={self.errors:g}"])])
+        if self.errors is not None:
+            limits.append(f"errors={self.errors:g}")
+        return ",".join(limits)
 
 
 def quantile_name(quantile: float) -> str:

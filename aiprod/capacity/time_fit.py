@@ -26,8 +26,12 @@ def fit_line(samples: Sequence[Sample]) -> tuple[float, float]:
     """Fit a line with the smallest relative error. Return its intercept in seconds, and its slope in seconds per unit of work."""
     amounts, seconds = _columns(samples)
     # If the amounts are too similar to separate intercept from slope, fit a line through the origin, or a constant if all are 0.
-    if amounts.max() <= MIN_RANGE_RATIO * amounts.min() or not amounts.min() + amounts.max():
-        return (0.0, float(seconds.mean() / amounts.mean())) if amounts.max() > 0 else (float(seconds.mean()), 0.0)
+    are_similar = amounts.max() <= MIN_RANGE_RATIO * amounts.min()
+    are_all_zero = amounts.min() + amounts.max() == 0
+    if are_similar or are_all_zero:
+        if amounts.max() > 0:
+            return 0.0, float(seconds.mean() / amounts.mean())
+        return float(seconds.mean()), 0.0
     fitted = np.full(len(samples), seconds.mean())
     base = slope = 0.0
     for _ in range(ROUNDS):

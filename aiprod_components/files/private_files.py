@@ -37,5 +37,7 @@ def make_private(path: Path) -> None:
     with suppress(OSError):  # it is gone, or its file system has no permissions
         found = path.lstat()
         denied = denied_bits(path.parent)
-        if found.st_mode & denied and found.st_uid == os.geteuid() and not stat.S_ISLNK(found.st_mode):
+        is_exposed = bool(found.st_mode & denied)
+        is_ours = found.st_uid == os.geteuid()
+        if is_exposed and is_ours and not stat.S_ISLNK(found.st_mode):
             path.chmod(stat.S_IMODE(found.st_mode) & ~denied)

@@ -43,7 +43,8 @@ def check_output(path: Path, *, inputs: Iterable[Path | None] = (), field: str =
     if any(each is not None and is_same_file(path, each) for each in inputs):
         raise InvalidRequestError(f"{path} is an input of this command, and would be replaced; name another file", field=field)
     folder = Path(os.path.realpath(path)).parent
-    if not os.access(folder, os.W_OK) or (path.exists() and not os.access(path, os.W_OK)):
+    is_read_only = not os.access(folder, os.W_OK) or (path.exists() and not os.access(path, os.W_OK))
+    if is_read_only:
         raise InvalidRequestError(f"{path} cannot be written: it or its folder is read-only; name another file", field=field)
 
 

@@ -63,10 +63,12 @@ def externally_downloaded_commit(repository: str, path: str, revision: str, *, p
     The commit counts only if it has all the files that have been downloaded for the pinned commit.
     """
     cache = cache_of(repository)
-    if (theirs := _fetched_by_others(cache, path, revision)) is None or theirs == pinned:
+    theirs = _fetched_by_others(cache, path, revision)
+    if theirs is None or theirs == pinned:
         return None
     listed = cached_listing(repository, theirs)
     used = (file.relative_to(cache / "snapshots" / pinned).as_posix() for file in files_in_snapshot(cache, pinned, path))
+    # Files that the other commit's listing lacks are not required. Without a listing, all are.
     is_whole = all((cache / "snapshots" / theirs / file).is_file() for file in used if file in listed or not listed)
     return theirs if is_whole else None
 

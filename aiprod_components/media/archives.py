@@ -64,7 +64,8 @@ class ArchiveReader:
                 case {"end": True}:
                     return
                 case {"shown": float(at), "strides": [int(y), int(u), int(v)]} if isfinite(at) and self._size != (0, 0):
-                    yield Frame((self._plane(y, shrink=1), self._plane(u, shrink=2), self._plane(v, shrink=2)), at)
+                    planes = (self._plane(y, shrink=1), self._plane(u, shrink=2), self._plane(v, shrink=2))
+                    yield Frame(planes, at)
                 case {"trouble": "video" | "sound" as track, "reason": str(reason)}:
                     yield DamageReport(track, reason)
                 case {"size": [int(width), int(height)], "matrix": [[int(a), int(b)], [int(c), int(d)]]} if self._fits(width, height):

@@ -29,8 +29,8 @@ from aiprod_components.media.sandbox.client import Answers, Limits, Task, read_i
 from aiprod_components.values import InputImage, VideoShape, exact_rate
 
 UNREADABLE_HINT = "save it again as mp4"  # the hint in errors about a file that cannot be read
-DAY_SECONDS = 24 * 3600  # seconds
-# The sandbox's time limits; a local file may be hours long.
+DAY_SECONDS = 24 * 3600
+# The sandbox's time limits. They are long, because a local file may last for hours.
 LOCAL_FILE_LIMITS = Limits(cpu_seconds=DAY_SECONDS, wall_seconds=float(DAY_SECONDS))
 MAX_SIDE = 65_536  # max width or height accepted from the sandbox
 IMAGE_ENDINGS = (".png", ".jpg", ".jpeg", ".webp", ".avif", ".heic", ".heif")

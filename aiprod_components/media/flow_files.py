@@ -21,7 +21,9 @@ def read_flow(text: str) -> Float[np.ndarray, "T H W 2"]:
         flow = np.frombuffer(file.read(), dtype).reshape(shape, order="F" if is_fortran else "C")
     except (ValueError, TypeError, SyntaxError, TokenError, RecursionError) as error:
         raise ValueError("must be a file of numpy.save in base64") from error
-    if flow.ndim != 4 or flow.shape[3] != 2 or not flow.size or dtype.kind not in "fiu":
+    has_flow_shape = flow.ndim == 4 and flow.shape[3] == 2 and flow.size > 0
+    is_numeric = dtype.kind in "fiu"  # float, signed or unsigned integer
+    if not (has_flow_shape and is_numeric):
         raise ValueError(f"must be numbers in the shape (frames, rows, columns, 2), not {dtype.name} in {flow.shape}")
     if not (np.abs(flow.astype(np.float64)) <= MAX_DISPLACEMENT).all():
         raise ValueError(f"must have finite numbers of at most {MAX_DISPLACEMENT} pixels")

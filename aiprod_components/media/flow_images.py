@@ -26,8 +26,9 @@ def draw_flow(
     right, down = flow.float().unbind(dim=2)
     speed = torch.hypot(right, down) * frame_rate / (height or flow.shape[3])
     brightness = (speed / FULL_SPEED).clamp(max=1).sqrt()
-    turn = torch.atan2(down, right) * 3 / math.pi  # in sixths
-    colours = [((turn + hue) % 6 - 3).abs().sub(1).clamp(0, 1) * brightness for hue in HUES]
+    direction = torch.atan2(down, right) * 3 / math.pi  # in sixths of a turn
+    # HSV to RGB at full saturation: each channel is a trapezoid over the circle of hues.
+    colours = [((direction + hue) % 6 - 3).abs().sub(1).clamp(0, 1) * brightness for hue in HUES]
     images = torch.stack(colours, dim=-1)
     if hidden is not None:
         images[hidden] = 1.0

@@ -24,10 +24,8 @@ def measure_rate(times: list[float], *, stated: float, tick: float) -> Fraction 
     gaps = [time - before for before, time in pairwise(_displayed_times(times))]
     if not gaps:
         return None
-    # `span` is the seconds from the first frame to the last, `steps` the frame periods in each gap, and `periods`
-    # their sum.
-    span = sum(gaps)
-    steps = _count_periods(gaps)
+    span = sum(gaps)  # seconds from the first frame to the last
+    steps = _count_periods(gaps)  # the number of frame periods in each gap
     periods = sum(steps)
     rounding = min(tick, MAX_ROUNDING_SECONDS) + 1e-9
     # The frames are even if nothing but the rounding of timestamps moves them off a constant rate.
@@ -43,7 +41,8 @@ def measure_rate(times: list[float], *, stated: float, tick: float) -> Fraction 
     nearest = round(2 * periods / span) / 2  # rounded to halves, because 12.5 and 7.5 are usual rates too
     usual = [nearest, nearest / 1.001] if nearest in NTSC else [nearest]
     usual.sort(key=lambda rate: abs(rate - stated) > 1e-3)  # the header decides between those that fit equally
-    fitting = [rate for rate in (*usual, stated if is_even else 0.0) if rate and span_error(rate) <= max_error]
+    candidates = [*usual, stated] if is_even else usual
+    fitting = [rate for rate in candidates if rate and span_error(rate) <= max_error]
     return exact_rate(min(fitting, key=span_error, default=periods / span))
 
 

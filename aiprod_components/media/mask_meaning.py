@@ -59,13 +59,16 @@ def interpret_mask(counts: Counts) -> MaskInterpretation:
 def _by_levels(levels: Histogram) -> MaskInterpretation:
     """Interpret an opaque mask: bright pixels are selected."""
     darkest, brightest = _value_range(levels)
-    if darkest == 0 < brightest < DARK:  # labels, as programs for segmentation save them
+    has_class_labels = darkest == 0 and 0 < brightest < DARK  # small integers, as programs for segmentation save them
+    if has_class_labels:
         warning = None if brightest == 1 else f"is almost black, and all of it above 0 is selected; {PLAIN_MASK_HINT}"
         return MaskInterpretation(_weight_table(255 * (LEVELS > 0)), warning)
-    white = brightest if darkest < DARK <= brightest - darkest else 255
+    is_drawn_on_black = darkest < DARK and brightest - darkest >= DARK
+    white = brightest if is_drawn_on_black else 255  # the level that is fully selected
     weights = np.minimum(255 * LEVELS / white, 255)
     greys = levels[(weights >= DARK) & (weights < BRIGHT)].sum()
-    edges = 0 if np.count_nonzero(levels) <= FEW_LEVELS else levels[weights >= MIN_SELECTED_WEIGHT].sum() / 2  # that may be soft
+    # The number of grey pixels that soft edges can explain.
+    edges = 0 if np.count_nonzero(levels) <= FEW_LEVELS else levels[weights >= MIN_SELECTED_WEIGHT].sum() / 2
     warning = f"has greys or colours, and only those above half brightness are selected; {PLAIN_MASK_HINT}"
     return MaskInterpretation(_weight_table(weights), warning if greys > edges else None)
 

@@ -12,8 +12,8 @@ SILENCE = 1e-5  # the lowest value of a band, before the logarithm
 
 def log_mel(samples: Float[Tensor, "*C N"], *, window: int, hop: int, filters: Float[Tensor, "bins bands"]) -> Float[Tensor, "*C T bands"]:
     """Compute a log-mel spectrogram with windows centred on every `hop`-th sample. The audio is mirrored at its ends."""
-    shape = torch.hann_window(window, device=samples.device)
-    magnitudes = torch.stft(samples.flatten(0, -2), window, hop, window=shape, pad_mode="reflect", return_complex=True).abs()
+    hann = torch.hann_window(window, device=samples.device)
+    magnitudes = torch.stft(samples.flatten(0, -2), window, hop, window=hann, pad_mode="reflect", return_complex=True).abs()
     return (magnitudes.transpose(1, 2) @ filters).clamp(min=SILENCE).log().unflatten(0, samples.shape[:-1])
 
 

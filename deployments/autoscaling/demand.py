@@ -64,13 +64,13 @@ def replica_seconds(receipt: StepReceipt) -> float:
 def seconds_left(
     tasks: Iterable[Task], rates: Rates, *, ended: Iterable[str] = (), progress: Mapping[str, float] | None = None
 ) -> dict[str, float]:
-    """Return a job's remaining seconds by stage. `progress` has the finished share of running steps. Finished stages are omitted."""
+    """Return a job's remaining seconds by stage. `progress` has the finished fraction of running steps. Finished stages are omitted."""
     finished = set(ended)
-    shares = progress or {}
+    fractions = progress or {}
     left: dict[str, float] = {}
     for task in tasks:
         if task.step not in finished:
-            left[task.stage] = left.get(task.stage, 0.0) + rates.seconds(task) * (1 - min(shares.get(task.step, 0.0), 1.0))
+            left[task.stage] = left.get(task.stage, 0.0) + rates.seconds(task) * (1 - min(fractions.get(task.step, 0.0), 1.0))
     return left
 
 

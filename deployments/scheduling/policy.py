@@ -57,8 +57,8 @@ def choose(
     if device.is_shared and _waits_for_last_job(first, history.last, device, changes_family=changes_family, now=now):
         return [], history
     # A call may not join the batch if its tenant is too far ahead of the first call's tenant.
-    sharing = [call for call in others if _lead_over(call, first, new_history) <= _max_unfair_seconds(device)]
-    return [first, *sharing], new_history
+    batchable = [call for call in others if _lead_over(call, first, new_history) <= _max_unfair_seconds(device)]
+    return [first, *batchable], new_history
 
 
 def rank(calls: Sequence[W], history: History, *, now: float) -> list[W]:

@@ -60,10 +60,10 @@ def assign_ranks(calls: Sequence[R], history: History, *, count: int, now: float
     `calls` includes those that are computing. Ranks stay idle while the rest of their new subgroup ends its steps.
     """
     first_class = min(call.priority.job_class for call in calls)
-    first = [call for call in calls if call.priority.job_class == first_class]
-    history = level_leads(first, history)
+    most_urgent = [call for call in calls if call.priority.job_class == first_class]
+    history = level_leads(most_urgent, history)
     busy = {number for call in calls if call.is_computing for number in call.ranks}
-    placed = _assign_subgroups(divide_ranks(first, history, count=count, now=now), busy, count=count)
+    placed = _assign_subgroups(divide_ranks(most_urgent, history, count=count, now=now), busy, count=count)
     return [(call, ranks) for call, ranks in placed if not call.is_computing and busy.isdisjoint(ranks)], history
 
 

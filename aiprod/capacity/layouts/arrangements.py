@@ -35,7 +35,7 @@ def arrangements(processes: Sequence[Process], supplies: Sequence[GPUSupply]) ->
     def fits(group: Group, supply: GPUSupply) -> bool:
         return fit_together(group, supply.gpu_kind)
 
-    def samples_fast(group: Group, supply: GPUSupply) -> bool:
+    def fits_with_samplers_on_fastest(group: Group, supply: GPUSupply) -> bool:
         """Return whether a group fits, and keeps samplers off all but the fastest GPUs."""
         is_slow = supply.speed < by_speed[0].speed
         return fits(group, supply) and not (is_slow and any(each.is_sampler for each in group))
@@ -43,7 +43,7 @@ def arrangements(processes: Sequence[Process], supplies: Sequence[GPUSupply]) ->
     # Strategy 1: try the fastest pool alone, then the two fastest, and so on, with each division into riders and groups.
     for count in range(1, len(by_speed) + 1):
         used = by_speed[:count]
-        rules = (fits, samples_fast) if count > 1 else (fits,)
+        rules = (fits, fits_with_samplers_on_fastest) if count > 1 else (fits,)
         divisions = dict.fromkeys(each for supply in used for each in _divisions(processes, supply.gpu_kind))
         for (riders, groups), allows in product(divisions, rules):
             assignments = _with_riders(apportion(groups, used, allows), riders, allows)
@@ -58,7 +58,7 @@ def _beside_samplers(processes: Sequence[Process], supply: GPUSupply, allows: Pl
     """Give every GPU one sampler, plus one group of the other stages that fits beside the largest sampler.
 
     Each group gets its own planned pool. Autoscaling may move a GPU of any such pool to another sampler, so every
-    pair of sampler and group gets a `Assignment`, even if its count is 0.
+    pair of sampler and group gets an `Assignment`, even if its count is 0.
     """
     busiest = sorted(processes, key=lambda each: -each.work)
     samplers = [each for each in busiest if each.is_sampler]

@@ -25,8 +25,8 @@ def queued_seconds(family: Family, stage: str, needs: StageNeeds, gpu: GPUKind) 
     That is the longer of the GPU's time and the CPU's time to launch the kernels. The requests in a sampler's batch
     share their launches.
     """
-    together = USUAL_BATCH if stage in SAMPLING_STAGES and family.architecture.stages[stage].can_batch else 1
-    return max(needs.gpu_seconds(gpu), needs.launch_seconds(gpu) / together)
+    batch_size = USUAL_BATCH if stage in SAMPLING_STAGES and family.architecture.stages[stage].can_batch else 1
+    return max(needs.gpu_seconds(gpu), needs.launch_seconds(gpu) / batch_size)
 
 
 def calls_of(family: Family, rehearsal: Rehearsal, gpus: Sequence[GPUKind], sharing: Parallelism) -> tuple[CallCost, ...]:
@@ -43,7 +43,8 @@ def calls_of(family: Family, rehearsal: Rehearsal, gpus: Sequence[GPUKind], shar
         on_ranks: dict[str, dict[int, float]] = {}
         # Samplers can run on several ranks, and so can the VAE decoder of a family that supports it.
         takes_ranks = task.stage in SAMPLING_STAGES or (type(step.call) is DecodeVideo and family.sharing_error(task.stage) is None)
-        for gpu in gpus if sizes and takes_ranks else ():
+        gpus_to_time = gpus if sizes and takes_ranks else ()
+        for gpu in gpus_to_time:
             if isinstance(step.call, DecodeVideo):
                 seconds = {size: decoding_seconds(step.call.video, needs, gpu, ranks=size) for size in sizes}
             else:

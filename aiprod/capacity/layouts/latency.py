@@ -57,15 +57,15 @@ def plan_for_goal(
     Raises ConfigError if nothing fits, and InvalidRequestError if latencies cannot be computed.
     """
     slo.check_has_latency()
-    plain = plan_layout(costs, pools, form=form, machine=machine)
-    if plain.source is None or not requests_of(costs):
+    single_gpu_choice = plan_layout(costs, pools, form=form, machine=machine)
+    if single_gpu_choice.source is None or not requests_of(costs):
         way_out = "name the report of `aiprod doctor --gpu` as the GPU of `aiprod capacity`, or leave --slo out"
         raise InvalidRequestError(f"slo: {slo} needs the seconds of these GPUs, which are not known; {way_out}", field="slo")
     groups = plan_groups(costs, pools, machine=machine, node_gpus=node_gpus)
-    layouts = [_with_fixed_replicas(each) for each in (plain.layout, *groups) if not (only_pools and each.has_shared_group)]
+    layouts = [_with_fixed_replicas(each) for each in (single_gpu_choice.layout, *groups) if not (only_pools and each.has_shared_group)]
     layout, goal = _best_at_highest_rate(costs, layouts, slo) if traffic is None else _best_for_traffic(costs, layouts, slo, traffic)
-    other = layouts[0] if layout.has_groups else plain.other
-    return with_latencies(LayoutChoice(layout, other, plain.source, goal=goal), costs, traffic)
+    other = layouts[0] if layout.has_groups else single_gpu_choice.other
+    return with_latencies(LayoutChoice(layout, other, single_gpu_choice.source, goal=goal), costs, traffic)
 
 
 def simulate_traffic(costs: Costs, layout: Layout, traffic: Traffic, slo: Slo | None = None) -> Latency:

@@ -35,8 +35,8 @@ class SharedGroup(Process):
 
     def time_on(self, gpu: GPUKind, budget: float) -> GPUTime:
         """Return the GPU time of a video, which occupies all ranks. Time beyond the work of a single GPU counts as waiting."""
-        held = self.ranks * super().time_on(gpu, budget).total
-        return GPUTime(min(self.single_gpu_seconds, held), max(held - self.single_gpu_seconds, 0.0))
+        occupied = self.ranks * super().time_on(gpu, budget).total
+        return GPUTime(min(self.single_gpu_seconds, occupied), max(occupied - self.single_gpu_seconds, 0.0))
 
     def ram_weights_on(self, gpu: GPUKind) -> float:
         """Return the bytes of weights that stay in RAM, averaged over the ranks."""

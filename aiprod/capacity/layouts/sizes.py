@@ -33,7 +33,7 @@ def size_layout(
     supplies: Sequence[GPUSupply],
     machine: Machine | None,
 ) -> Layout:
-    """Build the layout for the assignment `full`, with one variant (set of memory-saving options) for each model.
+    """Build the layout for the steady state `full`, with one variant (set of memory-saving options) for each model.
 
     In `full`, light stages still have a replica on every GPU that may get one. The replicas that they do not need
     are removed first.
@@ -42,21 +42,22 @@ def size_layout(
     host_seconds = sum(each.host_seconds for each in steady_state.seconds)  # CPU seconds to encode one video
     cores = _given_cores(steady_state) if machine is None else machine.cores  # the cores available for encoding
     period = max(steady_state.period, host_seconds / cores)  # seconds between two videos, limited by the GPUs or by encoding
-    gpu_use = steady_state.computing / sum(each.count * each.speed for each in supplies)  # GPU utilization, if encoding keeps up
-    use = gpu_use * steady_state.period / period  # the actual GPU utilization
+    total_speed = sum(each.count * each.speed for each in supplies)
+    gpu_bound_utilization = steady_state.computing / total_speed  # GPU utilization, if encoding keeps up
+    use = gpu_bound_utilization * steady_state.period / period  # the actual GPU utilization
     needed_cores = host_seconds / steady_state.period
     has_groups = any(each.ranks > 1 for each in steady_state.seconds)
     group_limit = SHARED_GROUP_LIMIT if steady_state.bottleneck.is_shared else GROUPS_LIMIT
     # If the utilization is below the goal, give the reasons: groups of ranks or GPU memory, and too few cores.
     limits: list[str] = []
-    if gpu_use < TARGET_GPU_UTILIZATION:
+    if gpu_bound_utilization < TARGET_GPU_UTILIZATION:
         limits.append(group_limit if has_groups else _memory_limit(steady_state, supplies, machine))
-    if use < min(TARGET_GPU_UTILIZATION, gpu_use) and period > steady_state.period:
+    if use < min(TARGET_GPU_UTILIZATION, gpu_bound_utilization) and period > steady_state.period:
         limits.append(f"the host: encoding needs {needed_cores:.1f} cores, and has {cores:g}")
 
-    pairs = list(zip(models, variants, strict=True))
+    model_variants = list(zip(models, variants, strict=True))
     # List the deployments in the order of the models and their stages.
-    order = [StageId(model.name, stage) for model, variant in pairs for stage in variant.stages]
+    order = [StageId(model.name, stage) for model, variant in model_variants for stage in variant.stages]
     processes = sorted(steady_state.seconds, key=lambda each: order.index(next(iter(each.stages))))
     deployments = [_deployment(each, steady_state, full, supplies, period=period) for each in processes]
     is_shared = all(each.is_shared for each in processes)
@@ -66,8 +67,8 @@ def size_layout(
     gpus = sum(assignment.count for assignment in steady_state.assignments)
     return Layout(
         form="shared" if is_shared else "pools",
-        families=tuple({**model.args, **variant.options} for model, variant in pairs),
-        options={model.name: variant.options for model, variant in pairs},
+        families=tuple({**model.args, **variant.options} for model, variant in model_variants),
+        options={model.name: variant.options for model, variant in model_variants},
         videos={model.name: model.video for model in models if model.video},
         pools=tuple(_pool(name, steady_state, full) for name in sorted({assignment.pool for assignment in steady_state.assignments})),
         gpu_kinds=tuple(each.gpu_kind for each in supplies for _ in range(each.count)),

@@ -43,8 +43,9 @@ def plan_requests(
     with a fraction of 0, so that its memory is still planned. Raises InvalidRequestError.
     """
     names = [family.name for family in families]
-    if twice := next((name for name in names if names.count(name) > 1), None):
-        raise InvalidRequestError(f"model {twice} is named twice; name it once", field="model")
+    repeated = next((name for name in names if names.count(name) > 1), None)
+    if repeated:
+        raise InvalidRequestError(f"model {repeated} is named twice; name it once", field="model")
     reader = RequestReader(dict(zip(names, families, strict=True)))
     requests = requests or [({"model": name}, 1.0) for name in names]
     total = sum(weight for _, weight in requests)

@@ -11,13 +11,13 @@ BLOCK = 16 if torch.backends.cpu.get_cpu_capability() == "AVX512" else 8  # floa
 
 
 def layout_of(inputs: Tensor, weight: Tensor) -> torch.memory_format:
-    """Return the memory format in which PyTorch passes the input (`inputs`) and the weights to oneDNN, and gets the result."""
+    """Return the memory format in which PyTorch passes the input and the weights to oneDNN, and gets the result."""
     is_channels_last = any(each.stride(1) == 1 and not each.is_contiguous() for each in (inputs, weight))
     return torch.channels_last_3d if is_channels_last else torch.contiguous_format
 
 
 def workspace(inputs: Tensor, weight: Tensor, result: Tensor) -> int:
-    """Return the peak bytes that a convolution holds beyond its input (`inputs`), its weights and its result (`result`)."""
+    """Return the peak bytes that a convolution holds beyond its input, its weights and its result."""
     layout = layout_of(inputs, weight)
     # PyTorch first copies the input and the weights into that format, unless they have it already.
     converted = sum(each.nbytes for each in (inputs, weight) if not each.is_contiguous(memory_format=layout))

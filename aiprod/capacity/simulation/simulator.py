@@ -5,6 +5,7 @@ queue as soon as its inputs are ready. `model.py` defines these terms.
 """
 
 from collections import defaultdict, deque
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from heapq import heappop
 from math import inf
@@ -12,7 +13,7 @@ from math import inf
 import numpy as np
 
 from aiprod.capacity.simulation.clock import GPU, Clock
-from aiprod.capacity.simulation.model import Model, Outcome, StageQueue
+from aiprod.capacity.simulation.model import Model, Outcome, StageQueue, StageVisit
 from aiprod.capacity.simulation.rank_groups import RankGroups
 from aiprod.capacity.simulation.replicas import Call, Replicas
 from aiprod.capacity.simulation.shared_replicas import SharedReplicas
@@ -53,11 +54,8 @@ class Simulation:
             _replicas_class_of(queue)(queue, clock, self._answer, seed=model.seed * len(clocks) + number, gpus=gpus)
             for number, (queue, clock) in enumerate(zip(model.queues, clocks, strict=True))
         ]
-        # For each class and visit: the indices of the visits that need its result, once for each time they list it as an input.
-        self._dependants = [
-            [[index for index, visit in enumerate(visits) for each in visit.inputs if each == source] for source in range(len(visits))]
-            for visits in model.jobs
-        ]
+        # For each traffic class and each of its visits: the indices of the visits that wait for it.
+        self._dependants = [[_dependants_of(source, visits) for source in range(len(visits))] for visits in model.jobs]
         self._slots = dict.fromkeys(model.family, model.slots)  # free slots, by family
         self._unclaimed = {family: deque[Job]() for family in model.family}  # the jobs that wait for a slot
         self._jobs_in_progress = self._peak = 0  # the jobs in progress now, and the most so far
@@ -162,6 +160,11 @@ class Simulation:
             self._slots[family] += 1
             self._jobs_in_progress -= 1
             self._claim(family, now)
+
+
+def _dependants_of(source: int, visits: Sequence[StageVisit]) -> list[int]:
+    """Return the indices of the visits that need the result of visit `source`, once for each time they list it as an input."""
+    return [index for index, visit in enumerate(visits) for each in visit.inputs if each == source]
 
 
 def _replicas_class_of(queue: StageQueue) -> type[Replicas]:

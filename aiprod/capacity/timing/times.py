@@ -1,7 +1,7 @@
 """Read times.yaml: how long stages and hops (sending a call to a stage) take, and how stages slow down when they share cores.
 
 A unit of work is one token that passes once through the denoiser. A call's units are its forward passes, times its
-tokens, times a `weight` that says how costly its network is relative to the denoiser.
+tokens, times a `token_cost` that says how costly its network is relative to the denoiser.
 1,000 units are one unit of `cost` in `POST /v1/plans`.
 """
 
@@ -40,10 +40,12 @@ class StageTime(Strict):
 
     @model_validator(mode="after")
     def _takes_time(self) -> "StageTime":
-        if bool(self.points) == bool(self.seconds_per_unit + self.seconds_per_call):
+        is_linear = bool(self.seconds_per_unit + self.seconds_per_call)
+        if bool(self.points) == is_linear:
             raise ValueError("a stage needs either points, or seconds_per_unit, seconds_per_call or both")
         if any(before >= after for (before, _), (after, _) in pairwise(self.points)):
-            raise ValueError(f"points must have increasing units of work, got {', '.join(f'{units:g}' for units, _ in self.points)}")
+            listed = ", ".join(f"{units:g}" for units, _ in self.points)
+            raise ValueError(f"points must have increasing units of work, got {listed}")
         return self
 
     def seconds(self, units: float) -> float:

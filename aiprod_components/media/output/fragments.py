@@ -43,7 +43,7 @@ def encode_fragment(
     """
     file = io.BytesIO()
     rate = exact_rate(frame_rate)
-    end = start
+    end = start  # the index after the last frame that has been encoded
     chunks, height, width = peek_size(chunks)
     threads = threads_for(height=height, width=width)
     muxing = {**MUXER_OPTIONS, "fragment_index": str(number + 1)}
@@ -63,8 +63,10 @@ def encode_fragment(
             # The fragment's audio is a range of AAC packets that lags `AUDIO_LAG_SECONDS` behind its frames. The last
             # fragment has all the rest.
             per_second = sound.sample_rate / PACKET_SAMPLES
-            first, held = (max(floor((frame / rate - AUDIO_LAG_SECONDS) * per_second), 0) for frame in (start, end))
-            packets += _audio_packets(track, sound, range(first, ceil(end / rate * per_second) if is_last else held), begin=audio_start)
+            first_packet, end_packet = (max(floor((frame / rate - AUDIO_LAG_SECONDS) * per_second), 0) for frame in (start, end))
+            if is_last:
+                end_packet = ceil(end / rate * per_second)
+            packets += _audio_packets(track, sound, range(first_packet, end_packet), begin=audio_start)
         container.mux(packets)
     return file.getvalue()
 

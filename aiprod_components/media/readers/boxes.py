@@ -21,7 +21,7 @@ def walk_boxes(file: File, begin: int, end: int) -> Iterator[tuple[bytes, int, i
         # extends to the end.
         header = file.read(16)
         size = int.from_bytes(header[:4])
-        content = begin + 8
+        content = begin + 8  # the offset after the header
         if size == 1:
             size = int.from_bytes(header[8:])
             content = begin + 16

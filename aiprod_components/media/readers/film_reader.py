@@ -52,19 +52,18 @@ def scan_video_file(descriptor: int, *, field: str, side: int) -> Iterator[Answe
     Raises InvalidMediaError for a damaged or truncated file.
     """
     with open_film(descriptor, field=field) as (container, stream):
-        # `size` is the thumbnails' size, and `intact_packets` counts the intact video packets. `end` is where all tracks end
-        # and `last` where the last frame ends, in seconds.
-        size = (0, 0)
-        intact_packets = 0
-        end = Fraction(0)
-        last = Fraction(0)
+        size = (0, 0)  # of the thumbnails; known once the first frame is decoded
+        intact_packets = 0  # of the video stream
+        end = Fraction(0)  # the second at which the longest track ends
+        last = Fraction(0)  # the second at which the last frame ends
         decoder = decoder_of(stream)
         played = Fraction(0)  # the end of all tracks, without what an edit list cuts off
         for packet in container.demux():
             if packet.pts is not None:
                 until = (packet.pts + (packet.duration or 0)) * packet.time_base
                 end = max(end, until)
-                played = played if packet.is_discard else max(played, until)
+                if not packet.is_discard:
+                    played = max(played, until)
             if packet.stream.index != stream.index:
                 continue
             intact_packets += packet.size > 0 and not packet.is_corrupt
@@ -81,7 +80,8 @@ def scan_video_file(descriptor: int, *, field: str, side: int) -> Iterator[Answe
         if size == (0, 0):
             raise damaged_file_error(field, "no frame of it can be decoded")
         stated = _stated_seconds(container, descriptor)
-        yield {"end": float(last), "misstated": stated if stated and abs(stated - played) > END_SLACK_SECONDS else None}, b""
+        is_misstated = stated and abs(stated - played) > END_SLACK_SECONDS
+        yield {"end": float(last), "misstated": stated if is_misstated else None}, b""
 
 
 def pick_film_frames(

@@ -52,7 +52,7 @@ EXIF_TRANSPOSES = {
 # the sandbox that is too late, since no file can be opened there. So load them all now.
 Image.preinit()  # PNG, JPEG and GIF
 AvifImagePlugin.DEFAULT_MAX_THREADS = 1  # the sandbox allows no other threads
-# Listed so that these imports do not count as unused.
+# These modules are listed so that their imports do not count as unused.
 PRELOADED_MODULES = (copy, ImageColor, ImagePalette, TiffImagePlugin, WebPImagePlugin)
 
 

@@ -72,16 +72,16 @@ def measure_video(data: bytes, *, field: str) -> FootageShape:
     """
     frame: VideoFrame | None = None
     shown: list[tuple[int, int]] = []  # start and duration of each frame
-    # `intact_packets` counts the intact video packets, and `end` is the second at which the last track ends.
-    intact_packets = 0
-    end = Fraction(0)
+    intact_packets = 0  # of the video stream
+    end = Fraction(0)  # the second at which the longest track ends
     with open_video(data, field=field) as (container, stream):
         for packet in limit_packets(container.demux(), field=field):
             if packet.pts is not None:
                 end = max(end, (packet.pts + (packet.duration or 0)) * packet.time_base)
             if packet.stream_index == stream.index:
                 intact_packets += packet.size > 0 and not packet.is_corrupt
-                shown += [(packet.pts, packet.duration or 0)] if packet.pts is not None and not packet.is_discard else []
+                if packet.pts is not None and not packet.is_discard:
+                    shown.append((packet.pts, packet.duration or 0))
                 frame = frame or next(iter(stream.decode(packet)), None)
         check_not_truncated(container, stream, intact_packets=intact_packets, end=float(end), field=field)
         if frame is None or not shown:

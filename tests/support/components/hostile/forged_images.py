@@ -121,7 +121,7 @@ PSD = b"8BPS\0\1" + bytes(6) + struct.pack(">HIIHH", 3, 8, 8, 8, 3) + bytes(12)
 PNGS: Forgeries = {
     "a PNG of 900 million pixels": (lambda: png(PIXELS, width=30_000, height=30_000), "make it smaller"),
     "a PNG of 4 billion a side": (lambda: png(PIXELS, width=2**31 - 1, height=2**31 - 1), "make it smaller"),
-    "a PNG of nothing": (lambda: png(PIXELS, width=0, height=0), "picture"),
+    "a PNG of nothing": (lambda: png(PIXELS, width=0, height=0), " image"),
     "a PNG of 8K with one line of it": (lambda: png(PIXELS, width=7680, height=4320), "damaged"),
     "a text of 100 MB in a PNG": (lambda: png(chunk(b"zTXt", b"a\0\0" + zeros(100 << 20)), PIXELS), None),
     "another, in Unicode": (lambda: png(chunk(b"iTXt", b"a\0\1\0\0\0" + zeros(100 << 20)), PIXELS), None),
@@ -149,7 +149,7 @@ OTHERS: Forgeries = {
     "an animated WebP of 1000 frames": (lambda: animated("WEBP", frames=1000), None),
     "an animated GIF of 1000 frames": (lambda: animated("GIF", frames=1000), None),
     "a GIF of 4 billion pixels": (lambda: saved("GIF")[:6] + b"\xff\xff\xff\xff" + saved("GIF")[10:], "make it smaller"),
-    "a GIF in a PNG's place": (lambda: b"\x89PNG\r\n\x1a\n" + saved("GIF"), "picture"),
+    "a GIF in a PNG's place": (lambda: b"\x89PNG\r\n\x1a\n" + saved("GIF"), " image"),
     "a TIFF": (lambda: saved("TIFF"), "is not an image"),
     "a BMP": (lambda: saved("BMP"), "is not an image"),
     "an ICO": (lambda: saved("ICO"), "is not an image"),
