@@ -80,12 +80,12 @@ class Erasure:
         """Erase what `survey` has found, and any data added since. Raises ConflictError if new data keeps arriving."""
         storage = self._storage
         selection: dict[str, str | list[str]] = {"tenant": self._tenant, **({"user": ERASED} if self._users else {})}
-        act = storage.database.run_deletion(storage.acts.add, NewAuditEntry(LOCAL_TENANT, None, "erase", selection))
+        act = storage.database.run_deletion(storage.audit_log.add, NewAuditEntry(LOCAL_TENANT, None, "erase", selection))
         if not self._users:
             storage.database.run_deletion(self._traces.revoke_keys)
         for _ in range(MAX_PASSES):
             self._erase(found)
-            storage.acts.record_changed_ids(act, [*found.batches, *found.jobs])
+            storage.audit_log.record_changed_ids(act, [*found.batches, *found.jobs])
             if (found := self._find()).is_empty:
                 break
         else:

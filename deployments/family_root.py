@@ -34,7 +34,7 @@ class FamilyRoot(UnhealthyAfterShutdown):
         self._family = family
         self._shared = shared
         self._cluster = cluster
-        self._stages = {name: cluster.connected(handle) for name, handle in stages.items()}
+        self._stages = {name: cluster.connect_handle(handle) for name, handle in stages.items()}
 
     async def run(self, plan: Plan) -> Sealed:
         """Run a plan, and return the result of its last step, together with the receipts of all steps."""

@@ -59,7 +59,7 @@ class Ingress(UnhealthyAfterShutdown):
             default=self._loaded.default,
             aliases=args.aliases,
         ).prepare()
-        self._dispatcher = cluster.connected(dispatcher)
+        self._dispatcher = cluster.connect_handle(dispatcher)
         # Tells a dispatcher, in the background, that there are new jobs to claim.
         self._wake_notices = JobNotifier(lambda ids: self._dispatcher.wake.remote(), about="new jobs")
         storage = call_with_retries(open_storage, args)

@@ -268,7 +268,9 @@ class JobRun:
             )
         try:
             admit = admit_at_once if self.gates is None else partial(self.gates.enter, self._priority)
-            await run_plan(self.plan, handles=self._handles, order=send, cached=cached, ended=self._end, take=self._take, admit=admit)
+            await run_plan(
+                self.plan, handles=self._handles, order=send, cached=cached, on_ended=self._end, on_result=self._take, admit=admit
+            )
         finally:
             self._sent.clear()
             self.times.end_all()

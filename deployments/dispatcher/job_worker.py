@@ -79,7 +79,7 @@ class JobWorker:
         self._telemetry = telemetry
         self._on_settled = on_settled
         # The moderator's handle, as a mapping that is merged into each job's stage handles.
-        self._moderator = {} if moderator is None else {MODERATOR: cluster.connected(moderator)}
+        self._moderator = {} if moderator is None else {MODERATOR: cluster.connect_handle(moderator)}
         self._weights = {name: KnownWeights(name, stages_of(family), cluster) for name, family in families.items()}
         # Limits the calls of batch jobs at each stage (`stage_id`, as FAMILY.STAGE), so that interactive calls find free slots.
         self._gates = BatchGates(

@@ -100,14 +100,14 @@ class Maintenance:
 
     async def clear(self) -> None:
         """Remove what batches have left, and files that no row names: a process died between the two, or a step's report was lost."""
-        await in_store_thread(self._eraser.clear, seconds=None)
+        await in_store_thread(self._eraser.delete_orphans, seconds=None)
 
     def _sweep(self) -> None:
         self._storage.database.check_identity()
         self._eraser.sweep(max_bytes=self._args.cache.max_bytes)  # first: on a full disk it frees space for the others' writes
         self._storage.database.run_deletion(self._storage.outbox.purge, DELIVERY_RETENTION_SECONDS)
         self._storage.database.run_deletion(self._storage.ended.purge, self._args.analytics.kept_days)
-        self._storage.database.run_deletion(self._storage.acts.purge, self._args.analytics.kept_days)
+        self._storage.database.run_deletion(self._storage.audit_log.purge, self._args.analytics.kept_days)
         self.empty_database_log()
         if (backups := self._storage.database.backups) is not None:
             backups.sweep()

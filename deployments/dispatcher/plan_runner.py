@@ -44,8 +44,8 @@ async def run_plan(
     handles: Mapping[str, DeploymentHandle],
     order: Callable[[Step], Order] = order_without_job,
     cached: Mapping[str, CachedStep | Sealed] | None = None,
-    ended: Callable[[Step], None] = lambda step: None,
-    take: Callable[[Step, Sealed], Awaitable[None]] | None = None,
+    on_ended: Callable[[Step], None] = lambda step: None,
+    on_result: Callable[[Step, Sealed], Awaitable[None]] | None = None,
     admit: Callable[[str, float], Awaitable[Callable[[], None]]] = admit_at_once,
 ) -> Sealed:
     """Run a plan on Ray Serve, whose router chooses a replica for each call.
@@ -56,8 +56,8 @@ async def run_plan(
     The callbacks, in the order in which a step meets them:
     - `admit(deployment, cost)` is awaited before the step is sent. It returns a function to call when the call has ended.
     - `order(step)` builds the message for the stage.
-    - `ended(step)` is called when the call has ended, even if the stage raised an error.
-    - `take(step, result)` gets the results of the output step and of side steps such as moderation checks, before
+    - `on_ended(step)` is called when the call has ended, even if the stage raised an error.
+    - `on_result(step, result)` gets the results of the output step and of side steps such as moderation checks, before
       any step that waits for them begins. If it raises, the plan ends.
 
     Raises what a stage raised, and ReplicaLostError when any call has lost its replica.
@@ -92,11 +92,11 @@ async def run_plan(
             step, response = calls.pop(end)
             if (failure := end.result()) is None:
                 results[step.name] = response
-                ended(step)
+                on_ended(step)
                 if step.is_aside or step.name == plan.output:
                     results[step.name] = await response
-                    if take is not None:
-                        await take(step, results[step.name])
+                    if on_result is not None:
+                        await on_result(step, results[step.name])
                 unsent = [*refused, *unsent]
                 refused = []
             elif isinstance(failure, BackPressureError) and any(other.stage_id == step.stage_id for other, _ in calls.values()):

@@ -8,7 +8,7 @@ from ray.serve.handle import DeploymentHandle
 from deployments.autoscaling.live_work import LiveWork, write_live_work
 from deployments.head.drain import is_draining, set_draining
 from deployments.head.own_replica import replica_context
-from deployments.head.peer import PeerDeployment, connected
+from deployments.head.peer import PeerDeployment, connect_handle
 from deployments.head.stages import find_stages
 from deployments.head.survey import Survey, take_survey
 from deployments.messages.weights import StageWeights, fetch_weights, publish_weights
@@ -40,9 +40,9 @@ class Cluster:
         """Start to look up a deployment of the API, such as the dispatcher, in the background."""
         return PeerDeployment(name)
 
-    def connected(self, handle: DeploymentHandle) -> DeploymentHandle:
+    def connect_handle(self, handle: DeploymentHandle) -> DeploymentHandle:
         """Return the handle with its router already created, so that calls through it do not need Ray's head."""
-        return connected(handle)
+        return connect_handle(handle)
 
     def fetch_weights(self, family: str, stages: Iterable[str]) -> dict[str, StageWeights]:
         """Return the weight fingerprints that a family's stages have published."""

@@ -22,7 +22,7 @@ from deployments.config.defaults import API
 POLL_SECONDS = 2.0  # interval between lookups of a deployment that does not exist yet
 
 
-def connected(handle: DeploymentHandle) -> DeploymentHandle:
+def connect_handle(handle: DeploymentHandle) -> DeploymentHandle:
     """Return the handle with its router created. This blocks on the head; otherwise the first call would block the event loop."""
     # Serve records this usage tag when a response is first passed to another call. Recording asks the head, so do it now.
     ray_internals.passed_response_tag.load().record("1")
@@ -49,7 +49,7 @@ class PeerDeployment:
             try:
                 # Serve gives one handle to the whole process, and its proxy breaks if that one was connected here first.
                 own = copy.copy(serve.get_deployment_handle(name, app_name=API))
-                self._found.set_result(connected(own))
+                self._found.set_result(connect_handle(own))
                 return
             except (RayError, RayServeException, KeyError):  # KeyError: no such deployment
                 time.sleep(POLL_SECONDS)

@@ -8,7 +8,7 @@ from ray.serve.handle import DeploymentHandle
 
 from aiprod_components.errors import NotReadyError
 from deployments.config.defaults import SHARED
-from deployments.head.peer import connected
+from deployments.head.peer import connect_handle
 
 NO_HOSTS: Mapping[str, str] = {}
 
@@ -22,7 +22,7 @@ def find_stages(family: str, *, stages: Iterable[str], hosts: Mapping[str, str] 
     # For each stage, the names of its deployment and its application.
     deployments = {stage: (SHARED, hosts[stage]) if stage in hosts else (stage, family) for stage in stages}
     try:
-        handles = {(name, app): connected(serve.get_deployment_handle(name, app_name=app)) for name, app in set(deployments.values())}
+        handles = {(name, app): connect_handle(serve.get_deployment_handle(name, app_name=app)) for name, app in set(deployments.values())}
         return {stage: handles[deployment] for stage, deployment in deployments.items()}
     except (RayServeException, KeyError) as error:  # no Serve, or no such application
         raise not_running_error(family) from error

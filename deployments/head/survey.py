@@ -11,7 +11,7 @@ import ray
 from aiprod_components.stage_table import STAGES
 from deployments import ray_internals
 from deployments.config.defaults import SHARED, SHARED_BUILDER
-from deployments.head.unplaced import unplaced
+from deployments.head.unplaced import find_unplaced
 from deployments.scheduling.policy import family_of
 
 # States of a replica that takes calls. A new controller finds the old replicas RECOVERING.
@@ -67,7 +67,7 @@ def take_survey() -> Survey:
 def build_survey(applications: Mapping[str, Any], nodes: Sequence[Mapping[str, Any]], *, now: float) -> Survey:
     """Read applications as Serve describes them, and nodes as Ray does."""
     deployments = {f"{name}.{each}": details for name, app in applications.items() for each, details in app["deployments"].items()}
-    reasons = dict(unplaced(applications, nodes, now=now))
+    reasons = dict(find_unplaced(applications, nodes, now=now))
     hosts = _hosts(applications)
     shared = {stage_id: f"{host}.{SHARED}" for stage_id, host in hosts.items()}  # the deployment of each stage in a shared process
     shared = {stage_id: name for stage_id, name in shared.items() if name in deployments}

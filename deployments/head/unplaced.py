@@ -11,7 +11,7 @@ START_WAIT_SECONDS = 30.0  # time for a replica to start on a node with capacity
 RESOURCE_NAMES = {"num_cpus": "CPU", "num_gpus": "GPU"}  # Ray's resource name for each actor option
 
 
-def unplaced(applications: Mapping[str, Any], nodes: Sequence[Mapping[str, Any]], *, now: float) -> Iterator[tuple[str, str]]:
+def find_unplaced(applications: Mapping[str, Any], nodes: Sequence[Mapping[str, Any]], *, now: float) -> Iterator[tuple[str, str]]:
     """Yield APPLICATION.DEPLOYMENT and the reason, for each deployment with replicas that have no node.
 
     `applications` are the details that Serve's controller returns, and `nodes` is the result of `ray.nodes()`.

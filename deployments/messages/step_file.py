@@ -35,8 +35,9 @@ DTYPE_NAMES = {dtype: name for name, dtype in DTYPES.items()}  # the reverse of 
 
 
 def to_bytes(sealed: Sealed) -> memoryview:
-    """Serialize a result. Each tensor is copied only once, and without the GIL, so as not to slow its transfer to the next stage.
+    """Serialize the result in the envelope `sealed`.
 
+    Each tensor is copied only once, and without the GIL, so as not to slow its transfer to the next stage.
     Raises KeyError for a type of value that cannot be stored.
     """
     kind = KINDS[sealed.kind.__name__].__name__

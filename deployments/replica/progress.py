@@ -19,8 +19,8 @@ MAX_MARKS = 8  # a call's trace divides its steps into at most this many spans (
 class CallProgress:
     """Tracks the progress of one call.
 
-    `report(done=, total=)` sends a progress report. `count` is called after each step.
-    While a client watches the job (`is_watched`), a report is sent every REPORT_SECONDS, and `show` gets preview
+    `report(done=, total=)` sends a progress report. `count_step` is called after each step.
+    While a client watches the job (`is_watched`), a report is sent every REPORT_SECONDS, and `show_preview` gets preview
     frames before it.
     Otherwise reports are spaced by `worked()`, the seconds that the call has computed, so a call that mostly waits sends few.
     `marks` are the spans for the call's trace. Each is (first step, last step, total steps, end time).
@@ -31,13 +31,13 @@ class CallProgress:
         self,
         report: Callable[..., None] | None = None,
         *,
-        show: Callable[[Any], None] = lambda frames: None,
-        count: Callable[[], None] = lambda: None,
+        show_preview: Callable[[Any], None] = lambda frames: None,
+        count_step: Callable[[], None] = lambda: None,
         is_watched: bool = True,
     ) -> None:
         self._report = report
-        self._show = show
-        self._count = count
+        self._show_preview = show_preview
+        self._count_step = count_step
         self._stopped = threading.Event()
         self.is_watched = is_watched
         self.worked: Callable[[], float] = lambda: 0.0
@@ -62,16 +62,16 @@ class CallProgress:
         """Record that the call resumes from a checkpoint after `done` steps, so that its trace begins at the next step."""
         self._first = done + 1
 
-    def watch(self, preview: Preview, *, together: int = 1, ranks: int = 0) -> None:
-        """Record a sampler step with batch size `together`, and make a preview if one is due. Call it before `advance`."""
-        self.batches.append(together)
+    def record_step(self, preview: Preview, *, batch_size: int = 1, ranks: int = 0) -> None:
+        """Record a sampler step with its batch size, and make a preview if one is due. Call it before `advance`."""
+        self.batches.append(batch_size)
         if ranks:
             self.ranks.append(ranks)
         if self.is_watched and self._is_due and (frames := preview()) is not None:
-            self._show(frames)
+            self._show_preview(frames)
 
     def advance(self, done: int, total: int) -> None:
-        self._count()
+        self._count_step()
         if total:
             self.fraction_left = 1 - done / total
         is_new = not self.marks or self.marks[-1][1] != done  # what waits for another server says the same again and again

@@ -36,7 +36,7 @@ class JobReporter:
     """Reports one step of one job. The stage updates `progress`, and reports are sent from the event loop that
     created this object.
 
-    `write(store_url, key, make_content)` stores a preview in the background. `count` is called after each sampler step.
+    `write(store_url, key, make_content)` stores a preview in the background. `count_step` is called after each sampler step.
     """
 
     def __init__(
@@ -46,7 +46,7 @@ class JobReporter:
         step: str,
         stage: str,
         write: Callable[[str, str, Content], Future[None]],
-        count: Callable[[], None],
+        count_step: Callable[[], None],
         dispatcher: PeerDeployment,
     ) -> None:
         self._job = job
@@ -55,7 +55,9 @@ class JobReporter:
         self._write = write
         self._dispatcher = dispatcher
         self._loop = asyncio.get_running_loop()
-        self.progress = CallProgress(self._send_progress, show=self._show, count=count, is_watched=job.is_watched)
+        self.progress = CallProgress(
+            self._send_progress, show_preview=self._write_preview, count_step=count_step, is_watched=job.is_watched
+        )
         self.began_at = time.monotonic()
         self._previews = 0  # the number of previews so far
         self._is_quiet = True  # the step has neither reported nor ended yet
@@ -155,7 +157,7 @@ class JobReporter:
         except (RayError, RayServeException, TimeoutError):
             return False
 
-    def _show(self, frames: Any) -> None:
+    def _write_preview(self, frames: Any) -> None:
         claim = self._job.claim
         self._preview = self._write(self._job.artifacts, preview_key(claim.id, claim.attempt), lambda: encode_preview(frames))
         self._previews += 1

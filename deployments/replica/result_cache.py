@@ -36,7 +36,7 @@ Content = Callable[[], bytes | memoryview]  # returns a file's content; it is ca
 
 
 def is_worth_storing(sealed: Sealed, *, seconds: float, is_needed: bool = False) -> bool:
-    """Return whether to store a result that took `seconds` to compute.
+    """Return whether to store the result in the envelope `sealed`, which took `seconds` to compute.
 
     Its type must be storable. And it must either be needed later (`is_needed`), or take longer to compute than to store.
     """

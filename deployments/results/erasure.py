@@ -95,7 +95,7 @@ class Eraser:
             return set(ids)
         return set()
 
-    def clear(self) -> None:
+    def delete_orphans(self) -> None:
         """Remove old batches, expired files, and what has no owner: a process died between a file and its row, or a report was lost."""
         storage = self._storage
         artifacts = storage.artifacts

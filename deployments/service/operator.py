@@ -68,7 +68,7 @@ class OperatorService:
         self._names = names
         self._oversight = Oversight(storage.database)
         self._bulk = BulkChanges(storage.database, storage.jobs, storage.batches)
-        self._acts = storage.acts
+        self._acts = storage.audit_log
         self._logged_reads = FixedWindowRateLimiter(MemoryStorage())
 
     async def list_jobs(self, query: ListFields, *, caller: Caller) -> Page[OperatorJob]:

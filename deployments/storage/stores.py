@@ -45,7 +45,7 @@ class Storage:
     files: FileStore  # the records of uploaded files and batch files
     live: LiveJobs  # queries about unfinished and recent jobs
     ended: EndedJobs  # queries about ended jobs, such as usage reports
-    acts: AuditLog  # the log of operators' actions
+    audit_log: AuditLog  # the log of operators' actions
     outbox: Outbox  # the webhooks to deliver
     gauges: GaugeReader  # the counts for Prometheus' gauges
     keys: KeyStore
@@ -117,7 +117,7 @@ def _assemble(args: ApiArgs, database: Database, pepper: bytes) -> Storage:
         files=files,
         live=LiveJobs(database),
         ended=EndedJobs(database, gpu_hour_price=args.analytics.gpu_hour_price),
-        acts=AuditLog(database),
+        audit_log=AuditLog(database),
         outbox=Outbox(database),
         gauges=GaugeReader(database),
         keys=KeyStore(database, pepper),

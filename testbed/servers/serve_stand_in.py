@@ -146,7 +146,7 @@ class ServeStandIn(Cluster):
 
         return SimpleNamespace(handle=handle)
 
-    def connected(self, handle: Any) -> Any:
+    def connect_handle(self, handle: Any) -> Any:
         return handle
 
     def fetch_weights(self, family: str, stages: Iterable[str]) -> dict[str, StageWeights]:

@@ -48,7 +48,7 @@ class Site:
         eraser = Eraser(self.api.storage)
         for _ in range(3):
             eraser.sweep(max_bytes=10**9)
-            eraser.clear()
+            eraser.delete_orphans()
 
     def run(self, *words):
         """Run a command with this server's config."""

@@ -208,7 +208,7 @@ def find_database(url: str) -> Database | None:
     if parsed.get_backend_name() == "sqlite" and _is_missing(Path(str(parsed.database))):
         return None
     with _opening(url) as database, _migrating, database.engine.begin() as connection:
-        revision = read_revision(connection, shown=database.name)
+        revision = read_revision(connection, database_name=database.name)
     if revision is None:
         database.close()
         return None
@@ -220,7 +220,7 @@ def find_or_create_database(url: str) -> Database:
     """Open a database as it is, or create it if there is none yet. Raises ConfigError."""
     while (found := find_database(url)) is None:
         with _opening(url) as database, _migrating:
-            create_tables(database.engine.execution_options(writes=True), shown=database.name)
+            create_tables(database.engine.execution_options(writes=True), database_name=database.name)
         database.close()
     return found
 
@@ -257,7 +257,7 @@ def _opening(url: str) -> Iterator[Database]:
 def _migrate(database: Database) -> None:
     copy = None if database.backups is None else database.backups.make
     try:
-        migrate(database.engine.execution_options(writes=True), shown=database.name, before=copy)
+        migrate(database.engine.execution_options(writes=True), database_name=database.name, before=copy)
     except DBAPIError as error:
         if is_full(error, database.space):
             raise StorageFullError(FULL) from error

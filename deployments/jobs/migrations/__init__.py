@@ -34,8 +34,8 @@ TRIES = 100  # max tries to get the table locks
 IN_USE = ("55P03", "40P01")  # SQLSTATE codes: lock timeout; deadlock
 
 
-def migrate(engine: Engine, *, shown: str, before: Callable[[str], None] | None = None) -> None:
-    """Create the tables, or migrate them to the newest revision. `shown` is the database's name in error messages.
+def migrate(engine: Engine, *, database_name: str, before: Callable[[str], None] | None = None) -> None:
+    """Create the tables, or migrate them to the newest revision. `database_name` appears in error messages.
 
     `before` is called with the current revision before each migrating transaction, while no other process can migrate.
     Raises ConfigError if a newer version of the server has changed the tables.
@@ -44,7 +44,7 @@ def migrate(engine: Engine, *, shown: str, before: Callable[[str], None] | None 
     while True:
         try:
             with engine.begin() as connection:
-                if _run_next_migration(connection, shown=shown, before=before):
+                if _run_next_migration(connection, database_name=database_name, before=before):
                     return
         except OperationalError as error:
             if getattr(error.orig, "sqlstate", None) not in IN_USE or tries == TRIES:
@@ -54,20 +54,20 @@ def migrate(engine: Engine, *, shown: str, before: Callable[[str], None] | None 
             time.sleep(PAUSE_SECONDS)
 
 
-def create_tables(engine: Engine, *, shown: str) -> None:
+def create_tables(engine: Engine, *, database_name: str) -> None:
     """Create the tables of a new database, and leave any other as it is."""
     with engine.begin() as connection:
         _lock(connection)
-        if read_revision(connection, shown=shown) is None:
+        if read_revision(connection, database_name=database_name) is None:
             command.upgrade(_configure(connection), "head")
 
 
-def read_revision(connection: Connection, *, shown: str) -> str | None:
+def read_revision(connection: Connection, *, database_name: str) -> str | None:
     """Return the database's revision, or None if it has no tables. Raises ConfigError for that of a newer version."""
     found = MigrationContext.configure(connection).get_current_revision()
     if found is not None and found not in list_revisions():
         raise ConfigError(
-            f"the job database {shown} belongs to a newer version (its revision is {found}, the newest known here is "
+            f"the job database {database_name} belongs to a newer version (its revision is {found}, the newest known here is "
             f"{list_revisions()[0]}); install that version, or use another database"
         )
     return found
@@ -79,10 +79,10 @@ def list_revisions() -> tuple[str, ...]:
     return tuple(script.revision for script in ScriptDirectory.from_config(_configure(None)).walk_revisions())
 
 
-def _run_next_migration(connection: Connection, *, shown: str, before: Callable[[str], None] | None) -> bool:
+def _run_next_migration(connection: Connection, *, database_name: str, before: Callable[[str], None] | None) -> bool:
     """Apply the revisions of one transaction, and return whether none is left."""
     _lock(connection)
-    found = read_revision(connection, shown=shown)
+    found = read_revision(connection, database_name=database_name)
     if found == list_revisions()[0]:
         return True
     if found is not None and before is not None:

@@ -42,7 +42,8 @@ from deployments.telemetry.step_spans import StepSpans
 MAX_REMOTE_CALLS = 64  # max concurrent calls of a stage that only waits for remote servers
 
 T = TypeVar("T")
-Inputs = Mapping[str, Sealed | CachedStep]  # by the name of the step that made each
+# A call's inputs, by the name of the step that made each: an envelope with the value (`Sealed`), or its key in the result cache.
+Inputs = Mapping[str, Sealed | CachedStep]
 
 
 @dataclass(frozen=True)
@@ -54,10 +55,10 @@ class Resources:
     thread: StageThread  # the compute thread
     dispatcher: PeerDeployment  # gets the progress reports
     presets: Mapping[SwappableStage, PresetPrompts]  # prompt embeds that were computed in advance
-    count: Callable[[], None]  # called after each sampler step or other part of a call, to count them
+    count_step: Callable[[], None]  # called after each sampler step or other part of a call
     cache: ResultCache = field(default_factory=ResultCache)
     # Threads for the calls of a stage that only waits for remote servers.
-    waiting: ThreadPoolExecutor = field(default_factory=partial(ThreadPoolExecutor, MAX_REMOTE_CALLS, "waiting"))
+    remote_call_threads: ThreadPoolExecutor = field(default_factory=partial(ThreadPoolExecutor, MAX_REMOTE_CALLS, "waiting"))
 
 
 class CallRun:
@@ -88,11 +89,11 @@ class CallRun:
                 step=order.step,
                 stage=stage.name,
                 write=self._cache.put_later,
-                count=resources.count,
+                count_step=resources.count_step,
                 dispatcher=resources.dispatcher,
             )
         # A call without a job tracks its progress too, but sends no reports.
-        self._progress = CallProgress(count=resources.count) if self._reporter is None else self._reporter.progress
+        self._progress = CallProgress(count_step=resources.count_step) if self._reporter is None else self._reporter.progress
         spans.marks = self._progress.marks
 
     @property
@@ -219,7 +220,7 @@ class CallRun:
     async def _prepare(self, task: Task, reserved: ExitStack) -> None:
         """Prepare the call where that pays. Its memory stays `reserved` until the stage has taken it."""
         nbytes = task.prepared_bytes(self._stage.stage)
-        if not nbytes or not self._host.takes(nbytes):
+        if not nbytes or not self._host.is_worth_a_thread(nbytes):
             return
         reserved.callback(await self._host.reserve(nbytes, stage_id=task.stage_id, priority=task.priority))
         task.on_begun = partial(asyncio.get_running_loop().call_soon_threadsafe, reserved.close)
@@ -230,7 +231,7 @@ class CallRun:
         """Begin a call, or let it wait for the thread. Calls of a stage that itself only waits do not wait for each other."""
         if not isinstance(self._stage.stage, NotedStage):
             return self._resources.thread.answer(task)
-        self._resources.waiting.submit(lambda: task.answer.set_running_or_notify_cancel() and task.begin())
+        self._resources.remote_call_threads.submit(lambda: task.answer.set_running_or_notify_cancel() and task.begin())
         return task.answer
 
     def _begin(self) -> Any:

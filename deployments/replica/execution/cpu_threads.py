@@ -102,9 +102,9 @@ def _open() -> int:
     return os.open(Path(tempfile.gettempdir()) / f"aiprod-cores-{os.getuid()}", os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
 
 
-def _is_free(file: int, place: int, command: int) -> bool:
+def _is_free(file: int, offset: int, command: int) -> bool:
     """Lock or test a byte, and return whether no other process has it."""
-    os.lseek(file, place, os.SEEK_SET)
+    os.lseek(file, offset, os.SEEK_SET)
     try:
         os.lockf(file, command, 1)
     except OSError:

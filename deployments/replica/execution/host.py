@@ -44,7 +44,7 @@ class Host:
         for gate in self._gates.values():
             gate.resize(max_bytes)
 
-    def takes(self, nbytes: int) -> bool:
+    def is_worth_a_thread(self, nbytes: int) -> bool:
         """Return whether work of this size goes to a host thread. On a CPU, that would only slow down small work."""
         return not self._is_cpu or nbytes >= SMALL_BYTES
 

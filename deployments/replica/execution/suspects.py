@@ -72,9 +72,9 @@ class Isolation:
     def _line_up(self, visit: _CallEntry) -> None:
         """Put a call before those of its tenant and class that it outranks. The calls of other tenants keep their places."""
         has_passed = False
-        for place, other in enumerate(self._waiting):
+        for index, other in enumerate(self._waiting):
             if visit.account == other.account and (has_passed or visit.outranks(other)):
-                self._waiting[place] = visit
+                self._waiting[index] = visit
                 visit = other
                 has_passed = True
         self._waiting.append(visit)

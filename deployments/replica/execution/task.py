@@ -200,7 +200,7 @@ class Task:
         if self.host is None:
             return self.stage.run(call, progress)
         made = cast(FinishingStage, self.stage).compute(call, progress)
-        if isinstance(made, Unfinished) and self.host.takes(made.nbytes):
+        if isinstance(made, Unfinished) and self.host.is_worth_a_thread(made.nbytes):
             return self.host.finishers.hand_over(made, check=self.progress.check, beat=progress.between)
         return finish_in_this_thread(made)
 
@@ -293,7 +293,7 @@ class Task:
         """Report a step, and answer after the last. `before` is None if that state had no values."""
         self._check_ranks()
         self.state = state
-        self.progress.watch(partial(self._preview, before), together=together, ranks=len(self.ranks))
+        self.progress.record_step(partial(self._preview, before), batch_size=together, ranks=len(self.ranks))
         self.progress.advance(state.done, self.steps)
         if state.done < self.steps:
             if self._checkpoint is not None and not self._has_values:

@@ -425,7 +425,7 @@ class Machine:
             await asyncio.sleep(0.2)
             if self.setup.has_faults:
                 self.server.write(update(tables.kept_steps).where(~exists().where(tables.owns_result)).values(used_at=0))
-                eraser.clear()
+                eraser.delete_orphans()
         self.outcome.violations += found
 
 

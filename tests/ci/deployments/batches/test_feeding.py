@@ -181,7 +181,7 @@ def test_old_files_and_batches_are_removed_but_not_the_file_that_a_batch_reads(w
     pass_time(world, tables.batches, "ended_at", MONTH + 1)
     eraser = Eraser(storage)
     for _ in range(2):
-        eraser.clear()
+        eraser.delete_orphans()
     with storage.database.read() as connection:
         assert connection.scalar(select(func.count()).select_from(tables.batch_lines)) == 0
     assert (list(world.openai.batches.list()), storage.artifacts.keys_under("files")) == ([live], [f"files/{live.input_file_id}"])

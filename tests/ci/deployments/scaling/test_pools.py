@@ -14,7 +14,7 @@ from aiprod_components.stages import stages_of
 from deployments.config.serve_config import check_config
 from deployments.config.settings import ApiArgs
 from deployments.head.cluster import RAY
-from deployments.head.unplaced import matches, unplaced
+from deployments.head.unplaced import find_unplaced, matches
 from deployments.storage import stores as storage
 from tests.support.components.architectures.ltx2.examples import packed, with_weights
 from tests.support.graph import ROOT
@@ -88,7 +88,7 @@ NODES = [
 
 def told(options, *replicas):
     refiner = {"deployment_config": {"ray_actor_options": options}, "replicas": list(replicas)}
-    return dict(unplaced({"ltx2": {"deployments": {"refiner": refiner}}}, NODES, now=100.0))
+    return dict(find_unplaced({"ltx2": {"deployments": {"refiner": refiner}}}, NODES, now=100.0))
 
 
 def starting(since, **more):

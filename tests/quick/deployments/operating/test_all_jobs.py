@@ -273,7 +273,7 @@ def test_each_act_is_logged_with_its_key_until_it_is_old(site):
     with site.storage.database.write() as connection:
         older = update(operator_acts).where(operator_acts.c.action != "retry")
         connection.execute(older.values(created_at=operator_acts.c.created_at - 2 * 86_400))
-    site.storage.acts.purge(kept_days=1)
+    site.storage.audit_log.purge(kept_days=1)
     assert [act["action"] for act in site.get("operator/log")["data"]] == ["retry"]
 
 

@@ -225,7 +225,7 @@ def test_a_failed_batch_has_left_the_memory_before_its_requests_go_on_alone():
 
 def test_a_cancelled_call_ends_between_two_steps_and_one_that_waits_at_once():
     stage, thread = Counter(), StageThread("counter")
-    steps = CallProgress(count=lambda: len(stage.steps) >= 3 and steps.stop())
+    steps = CallProgress(count_step=lambda: len(stage.steps) >= 3 and steps.stop())
     waiting = CallProgress()
     waiting.stop()
     cancelled, goes_on, never = answered(
@@ -265,7 +265,7 @@ def test_a_call_that_gives_way_keeps_all_of_its_steps(tmp_path):
 def test_a_long_call_goes_on_in_another_replica_from_its_kept_state(tmp_path, monkeypatch):
     monkeypatch.setattr(sampler_checkpoints, "INTERVAL_SECONDS", 4 * STEP)
     job = ForJob(Claim("video_1", 1, "a"), f"file://{tmp_path}", "f", "identity", "scope")
-    stage, killed, cache = Counter(), CallProgress(count=lambda: len(stage.steps) == 12 and killed.stop()), ResultCache()
+    stage, killed, cache = Counter(), CallProgress(count_step=lambda: len(stage.steps) == 12 and killed.stop()), ResultCache()
     answered(StageThread("first"), turn_of(stage, Counting("a", 20), progress=killed, checkpoint=SamplerCheckpoint(job, cache)))
     cache._writer.submit(int).result()  # so everything before is written
     other, state, progress = Counter(), SamplerCheckpoint(replace(job, is_repeated=True), ResultCache()), CallProgress()

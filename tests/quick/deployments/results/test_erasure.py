@@ -121,7 +121,7 @@ def test_a_full_cache_takes_nothing_from_a_live_job_or_a_draft(jobs):
     before = jobs.files
     jobs.eraser.sweep(max_bytes=0)
     for _ in range(2):
-        jobs.eraser.clear()
+        jobs.eraser.delete_orphans()
     assert sorted(jobs.files) == sorted(before)
     jobs.finish(live)
     jobs.eraser.sweep(max_bytes=0)
@@ -158,9 +158,9 @@ def test_what_an_ended_job_has_not_reported_is_removed_at_the_second_clearing(jo
     running = state_key(*jobs.begin(seed=2).keys["draft"])
     for key in (ended, running):
         jobs.storage.artifacts.put(key, b"x")
-    jobs.eraser.clear()
+    jobs.eraser.delete_orphans()
     assert ended in jobs.files
-    jobs.eraser.clear()
+    jobs.eraser.delete_orphans()
     assert ended not in jobs.files and running in jobs.files
 
 
@@ -170,7 +170,7 @@ def test_what_a_killed_stage_has_written_for_a_deleted_job_is_removed_and_so_are
     for key in (*results.keys["draft"].files, f"videos/{results.job.id}/1/video"):
         jobs.storage.artifacts.put(key, b"late")
     for _ in range(2):
-        jobs.eraser.clear()
+        jobs.eraser.delete_orphans()
     assert_empty(jobs)
     assert jobs.storage.leftovers.read_due(math.inf, 1) == []
 
@@ -182,7 +182,7 @@ def test_an_evicted_result_whose_deletion_has_failed_is_removed_later(jobs, monk
         with pytest.raises(StoreRefusedError):
             jobs.eraser.sweep(max_bytes=0)
     for _ in range(2):
-        jobs.eraser.clear()
+        jobs.eraser.delete_orphans()
     assert jobs.stored(made) == set()
 
 
@@ -191,7 +191,7 @@ def test_a_dispatcher_that_has_just_started_removes_what_was_noted_long_ago(jobs
     jobs.delete(results)
     jobs.storage.artifacts.put(f"videos/{results.job.id}/1/video", b"late")
     monkeypatch.setattr(erasure, "LEFTOVER_SECONDS", 0.0)
-    jobs.eraser.clear()
+    jobs.eraser.delete_orphans()
     assert_empty(jobs)
 
 
@@ -202,8 +202,8 @@ def test_what_an_older_release_has_left_is_removed_once_it_is_unused(jobs, monke
     jobs.storage.artifacts.put("steps/shared/its", b"x")
     jobs.index.record({Key("shared", "its"): CachedResult("steps/shared/its", 1, {})})
     jobs.eraser.sweep(max_bytes=0)
-    jobs.eraser.clear()
+    jobs.eraser.delete_orphans()
     assert jobs.files == ["steps/shared/its"]
     monkeypatch.setattr(index, "IN_USE_SECONDS", -1.0)
-    jobs.eraser.clear()
+    jobs.eraser.delete_orphans()
     assert_empty(jobs)

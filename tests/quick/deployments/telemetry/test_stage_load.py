@@ -115,7 +115,7 @@ def test_the_late_report_of_a_steps_begin_has_the_time_that_it_has_run(monkeypat
         handle = SimpleNamespace(report=SimpleNamespace(remote=heard.put))
         dispatcher = SimpleNamespace(handle=AsyncMock(return_value=handle))  # a stand-in for Serve's handle
         job = SimpleNamespace(is_watched=False)
-        reporter.JobReporter(job, step="draft", stage="denoiser", write=None, count=None, dispatcher=dispatcher).begin()
+        reporter.JobReporter(job, step="draft", stage="denoiser", write=None, count_step=None, dispatcher=dispatcher).begin()
         return await heard.get()
 
     assert asyncio.run(first_report()).worked >= 0.01, "the timer is never early by half"

@@ -59,7 +59,7 @@ def take_turn(work, progress):
 
 def stopped_after(steps: int) -> CallProgress:
     """Progress of which nobody wants to know more than these steps."""
-    progress = CallProgress(count=lambda: counted.append(1) or (progress.stop() if len(counted) == steps else None))
+    progress = CallProgress(count_step=lambda: counted.append(1) or (progress.stop() if len(counted) == steps else None))
     counted: list[int] = []
     return progress
 
@@ -68,7 +68,7 @@ def test_every_step_is_reported_and_shown(work: Work, monkeypatch: pytest.Monkey
     monkeypatch.setattr("deployments.replica.progress.REPORT_SECONDS", 0.0)
     reports: list[tuple[int, int]] = []
     shown: list[torch.Tensor] = []
-    progress = CallProgress(lambda done, total: reports.append((done, total)), show=shown.append)
+    progress = CallProgress(lambda done, total: reports.append((done, total)), show_preview=shown.append)
     take_turn(work, progress)
     assert reports == [(1, 4), (2, 4), (3, 4), (4, 4)] and progress.batches == [1, 1, 1, 1]
     assert [(frames.shape, frames.dtype) for frames in shown] == [((2, 8, 8, 3), torch.uint8)] * 4
@@ -78,7 +78,7 @@ def test_previews_are_made_of_packed_latents_too(folder_of: FolderOf, monkeypatc
     monkeypatch.setattr(preview, "MIN_EXPLAINED_VARIANCE", float("-inf"))
     monkeypatch.setattr("deployments.replica.progress.REPORT_SECONDS", 0.0)
     work, shown = Work(str(folder_of("flux-dev")), num_frames=1), list[torch.Tensor]()
-    progress = CallProgress(lambda done, total: None, show=shown.append)
+    progress = CallProgress(lambda done, total: None, show_preview=shown.append)
     take_turn(work, progress)
     assert [frames.shape for frames in shown] == [(1, 8, 8, 3)] * 4
 

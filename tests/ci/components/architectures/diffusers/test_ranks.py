@@ -73,7 +73,7 @@ def test_a_rank_that_runs_out_of_memory_between_two_exchanges_fails_that_request
     calls = draft_of(served, steps=3), draft_of(served, size="96x96")
     with on_ranks(served.family) as shared:
         shared._transformers.modules["transformer"].blocks[0].ffn.register_forward_pre_hook(fill)
-        small, large = [thread.answer(Task(call, lambda: shared, progress=CallProgress(count=lambda: None))) for call in calls]
+        small, large = [thread.answer(Task(call, lambda: shared, progress=CallProgress(count_step=lambda: None))) for call in calls]
         assert isinstance(large.exception(), torch.OutOfMemoryError)
         assert distance(latents_in(small.result()), drawn(served.stages["denoiser"], calls[0])) < ROUNDING
         assert torch.equal(drawn(shared, calls[0]), latents_in(small.result())) and shared.failure is None

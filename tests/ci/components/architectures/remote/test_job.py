@@ -125,7 +125,7 @@ def test_a_stage_may_ask_about_its_job_while_the_replica_ends(end: str, monkeypa
 
     async def make_reporter() -> reporter.JobReporter:
         given: Any = SimpleNamespace(is_watched=False, handle=never)
-        return reporter.JobReporter(given, step="video", stage="engine", write=print, count=print, dispatcher=given)
+        return reporter.JobReporter(given, step="video", stage="engine", write=print, count_step=print, dispatcher=given)
 
     with ThreadPoolExecutor() as pool, asyncio.Runner() as replica:
         is_over = replica.run(make_reporter()).is_over

@@ -34,7 +34,7 @@ class WatchedTurn(Task):
     """A turn that notes the ranks of its steps. `after[n]` is called in the replica's thread after its nth step."""
 
     def __init__(self, call, stage, *, after=None, **more):
-        super().__init__(call, lambda: stage, progress=CallProgress(count=self._count, is_watched=False), **more)
+        super().__init__(call, lambda: stage, progress=CallProgress(count_step=self._count, is_watched=False), **more)
         self.after = after or {}
         self.steps_on = []
 
