@@ -95,7 +95,7 @@ def _little_work() -> Iterator[None]:
     with torch_threads(1), pytest.MonkeyPatch.context() as patch:
         patch.setattr(text_encoder, "MAX_TOKENS", SHORT)
         for name in ("diffusers", "ltx2"):  # the colours of previews take a second for each denoiser
-            patch.setattr(f"aiprod_components.architectures.{name}.denoiser.fit_colours", lambda vae, **_: None)
+            patch.setattr(f"aiprod_components.architectures.{name}.denoiser.fit_colour_map", lambda vae, **_: None)
         yield
     MADE.clear()
 

@@ -39,7 +39,7 @@ def family_of(tmp_path_factory):
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(text_encoder, "MAX_TOKENS", 128)
         for name in ("diffusers", "ltx2"):  # the colours of previews take seconds for each denoiser
-            patch.setattr(f"aiprod_components.architectures.{name}.denoiser.fit_colours", lambda vae, **_: None)
+            patch.setattr(f"aiprod_components.architectures.{name}.denoiser.fit_colour_map", lambda vae, **_: None)
         yield lambda name, **args: make_family(name, weights=str(folder_of(name)), **{"precision": "float32", **args})
 
 

@@ -67,7 +67,7 @@ def model_of(tmp_path_factory):
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(text_encoder, "MAX_TOKENS", 128)  # LTX-2 pads to 1024, and padding takes as long as words
         for name in ("diffusers", "ltx2"):  # the colours of previews take seconds for each denoiser
-            patch.setattr(f"aiprod_components.architectures.{name}.denoiser.fit_colours", lambda vae, **_: None)
+            patch.setattr(f"aiprod_components.architectures.{name}.denoiser.fit_colour_map", lambda vae, **_: None)
         yield cache(lambda name: Model(name, tmp_path_factory.mktemp(name)))
 
 
