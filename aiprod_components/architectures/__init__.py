@@ -84,7 +84,8 @@ def make_family(name: str, **args: Any) -> Family:
 
 def _with_helpers(family: Family, given: Mapping[str, Any]) -> Family:
     """Add the folders of LoRAs and helper models to a family. For those on the hub, fetch only configs and headers."""
-    folders, named = dict[str, Path](), dict(family.hub_names)
+    folders = dict[str, Path]()
+    named = dict(family.hub_names)
     for arg in (arg for arg in ("loras", *HELPER_MODEL_STAGES) if arg in given):
         if (name := find_name(given[arg])) is None:
             folders[arg] = Path(given[arg])

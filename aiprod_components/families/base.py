@@ -462,7 +462,8 @@ class Family(LoraLookup):
         # A text has at most one token per byte, plus two special tokens, so a short one need not be tokenized.
         if self.text_window is None or len(text.encode()) + 2 <= self.text_window[1] - self.template_tokens:
             return None
-        tokenizer, maximum = self.text_window[0], self.text_window[1] - self.template_tokens
+        tokenizer = self.text_window[0]
+        maximum = self.text_window[1] - self.template_tokens
         tokens = count_tokens(text.strip(), tokenizer)
         return f"{self.name} reads {maximum} tokens of a prompt, and this has {tokens}" if tokens > maximum else None
 

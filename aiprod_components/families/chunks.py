@@ -33,7 +33,9 @@ class Chaining:
 
         `extends` are the lengths of the videos that this one continues, the shortest first. Their chunks stay the same.
         """
-        window, overlap, begin = self.window_at(frame_rate, grid), grid.frames_in(self.overlap), 0
+        window = self.window_at(frame_rate, grid)
+        overlap = grid.frames_in(self.overlap)
+        begin = 0
         spans: list[tuple[int, int]] = []
         for end in (*extends, num_frames):
             starts = range(begin, max(end - overlap, 1), window - overlap)

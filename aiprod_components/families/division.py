@@ -9,7 +9,9 @@ from dataclasses import dataclass
 from aiprod_components.families.options import AUTO
 
 # The values of the option `parallel`, besides `auto`: split the tokens, the guidance passes, or both.
-SEQUENCE_PARALLEL, GUIDANCE_PARALLEL, BOTH_PARALLEL = "sequence", "guidance", "both"
+SEQUENCE_PARALLEL = "sequence"
+GUIDANCE_PARALLEL = "guidance"
+BOTH_PARALLEL = "both"
 
 
 @dataclass(frozen=True)

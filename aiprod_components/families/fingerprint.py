@@ -23,7 +23,9 @@ NOT_EXECUTED_BY_STAGES = ("miniature", "pipelines")
 # The packages whose versions can change a result.
 PACKAGES = ("torch", "numpy", "transformers", "tokenizers", "av", "pillow", "diffusers", "ftfy")
 # Bytes, for `sample_of_file`: max size that is hashed whole, size of a sampled block, and stride between blocks.
-MAX_UNSAMPLED_BYTES, SAMPLE_BYTES, MAX_STRIDE_BYTES = 16 << 20, 4 << 10, 2 << 20
+MAX_UNSAMPLED_BYTES = 16 << 20
+SAMPLE_BYTES = 4 << 10
+MAX_STRIDE_BYTES = 2 << 20
 READER_THREADS = 16  # threads that read the sampled blocks of a file
 
 NamedFiles = Iterable[tuple[str, Path]]  # pairs of a name that is equal on all machines, and the local path

@@ -42,6 +42,7 @@ def find_negation(before: str, after: str) -> str | None:
     """
     if joined := NEGATION_PATTERN.search(f" {before} {after} "):
         return joined[0].strip().replace(" ' ", "'")
-    earlier, later = before.split(), after.split()
+    earlier = before.split()
+    later = after.split()
     near = (word for word in (*earlier[-2:], *later[:1]) if word in ADJACENT_NEGATIONS)
     return next((word for word in (*earlier, *later) if word in NEGATIONS), None) or next(near, None)

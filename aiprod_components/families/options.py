@@ -18,7 +18,8 @@ FLOAT8 = "float8"  # weights are stored in float8 with a scale per row, and upca
 FLOAT8_PRODUCTS = "float8_products"  # the transformer's matrix products run in float8 too
 # `auto` lets AIPROD choose an option's value. `offload: group` keeps weights in RAM, and copies them to the GPU as
 # needed.
-AUTO, GROUP_OFFLOAD = "auto", "group"
+AUTO = "auto"
+GROUP_OFFLOAD = "group"
 # `offload: conditioning` offloads only what a video needs once: the text encoder, and the layers that read only noise
 # levels.
 CONDITIONING_OFFLOAD = "conditioning"

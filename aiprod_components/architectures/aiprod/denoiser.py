@@ -50,7 +50,8 @@ class FlowStage(PreparesSampling):
 
     def __init__(self, family: AiprodFamily, *, component: str, audio_network: str | None = None, device: torch.device) -> None:
         fuser = load_backbone(family, component, device=device)  # holds the network, and fuses LoRAs into it
-        self._family, self._device = family, device
+        self._family = family
+        self._device = device
         self._audio = None if audio_network is None or not family.makes_audio else load_audio_stream(family, audio_network, device=device)
         backbone = cast(HybridBackbone, fuser.model)
         self._patch = backbone.config.patch

@@ -56,12 +56,17 @@ class FlowNetwork:
     """The video backbone together with the audio network, which is None for a silent model."""
 
     def __init__(self, backbone: HybridBackbone, audio: SoundStream | None, *, grid: LatentGrid, device: torch.device) -> None:
-        self._backbone, self._audio, self._grid, self._device = backbone, audio, grid, device
+        self._backbone = backbone
+        self._audio = audio
+        self._grid = grid
+        self._device = device
 
     def predict(self, rows: Sequence[Row], *, video: VideoShape) -> list[RowPrediction]:
         """Predict all rows in one batch. Either all rows have video or none has, and likewise for audio."""
-        images, audio = self._image_tokens(rows, video=video), self._audio_tokens(rows)
-        context, block_mask = self._context(rows, video=video), self._block_mask(rows)
+        images = self._image_tokens(rows, video=video)
+        audio = self._audio_tokens(rows)
+        context = self._context(rows, video=video)
+        block_mask = self._block_mask(rows)
         if images is None:
             assert self._audio is not None and audio is not None, "a row has pictures or sound"
             return [RowPrediction(None, part) for part in _audios(self._audio.sound(audio, context))]
@@ -73,7 +78,8 @@ class FlowNetwork:
 
     def predict_cached(self, rows: Sequence[Row], runner: BlockRunner, *, video: VideoShape, loras_of: LoraContext) -> list[RowPrediction]:
         """Predict rows that read or fill the block cache. Each row decides whether it can skip blocks; only the others are computed."""
-        images, audio = self._image_tokens(rows, video=video), self._audio_tokens(rows)
+        images = self._image_tokens(rows, video=video)
+        audio = self._audio_tokens(rows)
         context = self._context(rows, video=video)
         parts = [] if images is None else [(self._backbone, images)]
         if self._audio is not None and audio is not None:

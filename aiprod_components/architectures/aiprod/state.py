@@ -129,7 +129,8 @@ def start_flow(
     guide_noise = draw_noise(tuple(guides.values.shape), seed=sampling.seed, purpose=f"{purpose} guides")
     pinned = None if isinstance(call, DenoiseAudio) else _pin_images(call, grid=grid)
     images = None if pinned is None else _start(pinned, sampling, purpose=purpose, noise=noise, device=device)
-    heard, follows_audio = None, False
+    heard = None
+    follows_audio = False
     if audio_config is not None:
         sigmas = tuple(audio_config.lagging(sigma) for sigma in sampling.sigmas)
         given = _pin_audio(call, audio_config, grid=grid)

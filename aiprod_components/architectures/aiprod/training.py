@@ -40,7 +40,8 @@ class AiprodNetwork:
     """The denoiser as the training loop sees it: a module, its blocks, and `predict`."""
 
     def __init__(self, family: AiprodFamily, placement: Placement) -> None:
-        self._grid, self._device = family.grid, placement.device
+        self._grid = family.grid
+        self._device = placement.device
         backbone = cast(HybridBackbone, family.load("denoiser")).to("cpu" if placement.sharded else self._device)
         self._patch = backbone.config.patch
         self.module: nn.Module = backbone

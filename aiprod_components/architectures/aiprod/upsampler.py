@@ -18,7 +18,8 @@ class Upsampler:
     """The upsampler stage: runs the network that a call names on the video latents, and passes the audio latents through."""
 
     def __init__(self, family: Family, *, device: torch.device) -> None:
-        self._family, self._device = family, device
+        self._family = family
+        self._device = device
         self._networks: dict[str, nn.Module] = {}
         self._network(DEFAULT_UPSAMPLER)
 

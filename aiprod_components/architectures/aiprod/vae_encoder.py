@@ -53,7 +53,9 @@ class VAEEncoder:
         self._vae = cast(VideoVAE, load_shared(family, "vae_encoder", "vae", device=device))
         # The memory budget decides the size of the VAE's tiles. With the option `reference`, the tiles are fixed.
         self._budget = NO_BUDGET if cast(BackboneOptions, family.options).reference else memory_budget_of(family, device)
-        self._family, self._grid, self._device = family, family.grid, device
+        self._family = family
+        self._grid = family.grid
+        self._device = device
         self._images = ImageCache()
 
     def prepared_bytes(self, call: _Call) -> int:
@@ -94,7 +96,8 @@ class VAEEncoder:
     def _tail(self, call: EncodeTail) -> Tensor:
         """Decode the last frames of a clip, and encode them as a clip of their own."""
         latents = cast(Latents, call.latents).video.to(self._device)
-        count, tiling = self._grid.frames_in(call.latent_frames), choose_tiling(self._budget, self._vae, latents.shape[3], latents.shape[4])
+        count = self._grid.frames_in(call.latent_frames)
+        tiling = choose_tiling(self._budget, self._vae, latents.shape[3], latents.shape[4])
         return self._compress(decode_last(self._vae, latents, count=count, tiling=tiling))
 
     def _encode(self, pixels: UInt8[Tensor, "1 T H W 3"], *, watch: Callable[[], None]) -> Tensor:

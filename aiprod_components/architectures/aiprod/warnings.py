@@ -23,7 +23,8 @@ def warn_of_request(family: Family, request: VideoRequest, plan: Plan) -> list[s
     if family.weights != SHIPPED_WEIGHTS:
         return []
     encoded = [step.call.picture for step in plan.steps if isinstance(step.call, EncodeImage)]
-    images, scene = [image for image in encoded if isinstance(image, InputImage)], _input_video_of(request)
+    images = [image for image in encoded if isinstance(image, InputImage)]
+    scene = _input_video_of(request)
     prompts = list(request.prompts) if any(isinstance(step.call, EncodePrompt) for step in plan.steps) else []
     # Whether a camera LoRA has to move the camera, with no input video to follow.
     is_filmed = request.has_images and scene is None and _moves_camera(request, family)

@@ -73,7 +73,8 @@ class _EarlyTokens:
         """Return the joined image and prompt tokens as a skipped pass would see them, without the early blocks."""
         if self._tokens is None:
             return entered
-        (joined,), count = entered, self._tokens.shape[1]
+        (joined,) = entered
+        count = self._tokens.shape[1]
         return (torch.cat((joined[:, :-count], self._tokens) if self._text_first else (self._tokens, joined[:, count:]), dim=1),)
 
 

@@ -55,7 +55,8 @@ class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
 
     def __init__(self, family: DiffusersFamily, *, device: torch.device, ranks: Ranks | None = None) -> None:
         """Load the transformers. With `ranks`, other processes compute a shard of every pass."""
-        self._family, self._device = family, device
+        self._family = family
+        self._device = device
         # Previews come from the tiny decoder if there is one, and otherwise from a map of latents to colours.
         self._tiny = load_tiny_decoder(family, device=device)
         self._colours = None if self._tiny else load_colour_map(family, _fit_colours)
@@ -150,7 +151,8 @@ class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
         if self._colours is None or after.predicted_clean is None:
             return None
         _, *shape = self._family.grid.shape_of(after.call.video)
-        order, channels = self._family.kind.latents, self._colours.channels
+        order = self._family.kind.latents
+        channels = self._colours.channels
         grid = as_grid(after.predicted_clean, order=order, channels=channels, shape=(shape[0], shape[1], shape[2]))
         return self._colours.frames(grid[:, :, after.call.references :])
 

@@ -81,7 +81,8 @@ UNSUPPORTED_FIELDS = {
     **dict.fromkeys(PARTIAL_GUIDANCE, "treats all steps alike; leave it out, or name Wan or SkyReels"),
 }
 # The networks that LoRAs apply to. If a model has two, the second handles the low noise levels.
-TRANSFORMER, TRANSFORMER_2 = "transformer", "transformer_2"
+TRANSFORMER = "transformer"
+TRANSFORMER_2 = "transformer_2"
 TRANSFORMER_NOISE = {TRANSFORMER: "high", TRANSFORMER_2: "low"}  # the noise levels that each transformer handles
 STAGE_TRANSFORMERS = {Sample.stage: TRANSFORMER, SampleRest.stage: TRANSFORMER_2}  # the transformer of each stage, with the option `split`
 # The spatial compression of CogVideoX's VAE. It gives the one video size that the model's learned positions fit.
@@ -356,7 +357,8 @@ def make(name: str, weights: str, options: DiffusersOptions) -> Family:
     folder, hub = open_folder(weights)
     with checkpoint_errors(folder):
         index = _read_index(folder)
-        kind, parts = _kind_of(index, folder), _parts_of(index, folder)
+        kind = _kind_of(index, folder)
+        parts = _parts_of(index, folder)
         family = describe_model(name, kind, folder, parts=parts, options=options)
         family = replace(family, hub=hub, boundary=index.get("boundary_ratio"))
         if options.split and not family.can_split:
@@ -406,7 +408,8 @@ def _parts_of(index: Config, folder: Path) -> dict[str, Part]:
 
 def _check_parts(family: DiffusersFamily) -> None:
     """Raise CheckpointError that names all parts which are missing or damaged."""
-    folder, errors = family.folder, list[str]()
+    folder = family.folder
+    errors = list[str]()
     if not family.networks_of("denoiser"):
         raise CheckpointError(f"{folder / INDEX} names no transformer", hint=repair_hint(folder / INDEX))
     if unknown := {family.parts[name][1] for name in TRANSFORMER_NOISE if name in family.parts} - TRANSFORMER_LAYOUTS.keys():
@@ -458,7 +461,8 @@ def _with_configs(family: DiffusersFamily) -> DiffusersFamily:
 
 def _sparse_attention(family: DiffusersFamily, transformer: Config) -> SparseConfig | None:
     """Return the attention of a family with this transformer's config. Raises ConfigError and CheckpointError."""
-    published, chosen = family.kind.sparse, family.options.sparsity
+    published = family.kind.sparse
+    chosen = family.options.sparsity
     if published is None:
         if chosen and family.kind.pipeline not in (WAN, WAN_IMAGE):
             raise ConfigError(f"sparsity is for Wans that are trained for it, and {family.name} is {family.kind.title}; leave it out")

@@ -121,7 +121,8 @@ KANDINSKY_NEGATIVE = (
     "Static, 2D cartoon, cartoon, 2d animation, paintings, images, worst quality, low quality, ugly, deformed, walking backwards"
 )
 LTX_NEGATIVE = "worst quality, inconsistent motion, blurry, jittery, distorted"
-EXAMPLE, WAN_CONFIGS = "the example of its pipeline in diffusers", "wan/configs of Wan-Video/Wan2.2"
+EXAMPLE = "the example of its pipeline in diffusers"
+WAN_CONFIGS = "wan/configs of Wan-Video/Wan2.2"
 EDITING = ("last_frame", "reference_images", "reference_video", "mask", "mask_video", "show_masked")
 PARTIAL_GUIDANCE = ("guidance_interval", "guidance_reuse_after")
 WAN_FIELDS = ("sampler", *PARTIAL_GUIDANCE)
@@ -131,7 +132,8 @@ STILL = LatentGrid(time=1, space=16, channels=64)  # the grid of image models
 TWO_MEGAPIXELS = 2 * 1024 * 1024
 APACHE = "Apache-2.0"
 TENCENT = "Tencent Hunyuan Community License, which excludes the EU, the United Kingdom and South Korea"
-SKYWORK, COGVIDEOX_LICENCE = "Skywork Community License", "CogVideoX License; CogVideoX-2b: Apache-2.0"
+SKYWORK = "Skywork Community License"
+COGVIDEOX_LICENCE = "CogVideoX License; CogVideoX-2b: Apache-2.0"
 
 WAN_21 = ModelKind(
     WAN,

@@ -125,7 +125,9 @@ def skip_to_end(pipelines: PartialPipeline, state: LoopState) -> LoopState:
 def _run(pipelines: PartialPipeline, step: "_Step") -> LoopState:
     state = step.state
     pipeline, arguments = pipelines.sampler(state.call, generator=step.generator, stand_in=partial(_StandIn, step.answer))
-    scheduler, iterations, skipped = pipeline.scheduler, itertools.count(), state.taken - 1
+    scheduler = pipeline.scheduler
+    iterations = itertools.count()
+    skipped = state.taken - 1
     type(pipeline).interrupt = property(lambda _: next(iterations) < skipped)  # the class is this call's own
     take_over(pipeline, "prepare_latents", partial(step.prepare, pipeline.prepare_latents))
     take_over(scheduler, "step", partial(step.advance, scheduler, scheduler.step))
@@ -150,7 +152,9 @@ class _StandIn:
     """What a pipeline gets as a transformer: it looks the same, and hands its calls to `answer`."""
 
     def __init__(self, answer: Callable[[str, tuple[Any, ...], dict[str, Any]], Any], name: str, transformer: Any) -> None:
-        self._answer, self._name, self._transformer = answer, name, transformer
+        self._answer = answer
+        self._name = name
+        self._transformer = transformer
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._transformer, name)
@@ -168,7 +172,9 @@ class _Step:
     """Answers a pipeline at the places where it is taken over. `state` is the new one in the end."""
 
     def __init__(self, state: LoopState, predict: Predict, *, only_asks: bool = False) -> None:
-        self.state, self._predict, self._only_asks = state, predict, only_asks
+        self.state = state
+        self._predict = predict
+        self._only_asks = only_asks
         self.generator = torch.Generator().manual_seed(state.call.seed)  # on the CPU, so that its noise is the same on every machine
         self._replayed = state.carried  # until the last finished iteration has been repeated
         self._guidance = state.guidance_at(state.taken)
@@ -245,7 +251,9 @@ class _Step:
             return carried["stepped"]
         if self._only_asks:  # Kandinsky would write the step into the tensors of its passes
             stop()
-        state, taken, steps = self.state, self.state.taken + 1, len(scheduler.timesteps)
+        state = self.state
+        taken = self.state.taken + 1
+        steps = len(scheduler.timesteps)
         stepped = step(*args, **kwargs | ({"generator": self.generator} if state.call.schedule.sampler == "lcm" else {}))
         memory = {
             name: each for name, each in _attributes(scheduler).items() if isinstance(each, list) or each is not self._fresh.get(name)

@@ -71,7 +71,8 @@ class Transformers:
     """The transformers of a stage, on one device."""
 
     def __init__(self, family: DiffusersFamily, stage: str, device: torch.device) -> None:
-        self._family, options = family, family.options
+        self._family = family
+        options = family.options
         self._shards: dict[str, Shards] = {}  # for each transformer with sequence parallelism, how its tokens are sharded
         self._is_fused = family.transformer_layout.has_wan_layers and not options.reference
         self.modules: dict[str, Any] = {}
@@ -101,7 +102,9 @@ class Transformers:
 
     def share(self, group: dist.ProcessGroup) -> None:
         """Compute only this rank's shard from now on. Raises ConfigError if the work cannot be divided among this many ranks."""
-        family, parallelism, count = self._family, self.parallelism, group.size()
+        family = self._family
+        parallelism = self.parallelism
+        count = group.size()
         if parallelism.parallel == GUIDANCE_PARALLEL:
             if not parallelism.allows_ranks(count):
                 raise ConfigError(f"ranks of {family.name} divide the two passes of guidance, and there are {count}; take 2")
@@ -166,7 +169,8 @@ class Transformers:
         return run_on_half_of_ranks(lambda: list(map(self._compute, passes)))
 
     def _compute(self, request: PassRequest) -> Predicted:
-        family, module = self._family, self.modules[request.transformer]
+        family = self._family
+        module = self.modules[request.transformer]
         loras = self._loras[request.transformer]
         uses = [use for use in request.loras if family.lora_changes(use.name, request.transformer)]
         loras.load(uses)

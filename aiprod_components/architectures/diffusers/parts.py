@@ -66,7 +66,8 @@ def _outline(family: DiffusersFamily, name: str, device: torch.device) -> Any:
         return None if name.startswith("tokenizer") else load_part(family, name)
     if family.parts[name][0] == "transformers":
         return None
-    kind, dtype = _class_of(family, name), family.dtype_of(name)
+    kind = _class_of(family, name)
+    dtype = family.dtype_of(name)
     with torch.device("meta"):
         network: nn.Module = build_from_config(kind, family.part(name))
     for module in network.modules():

@@ -30,7 +30,9 @@ from aiprod_components.tensors import TensorTree
 from aiprod_components.values import VideoShape
 
 Arguments = Mapping[str, Any]  # keyword arguments of a pipeline call
-UNGUIDED_SCALE, GUIDED_SCALE = 1.0, 2.0  # guidance scales that tell a pipeline whether to encode a negative prompt
+# Guidance scales that tell a pipeline whether to encode a negative prompt.
+UNGUIDED_SCALE = 1.0
+GUIDED_SCALE = 2.0
 VACE_METHODS = ("prepare_video_latents", "prepare_masks")  # where Wan VACE encodes its control video and masks
 MODEL_SCHEDULE = Schedule()  # no overrides: the model's own schedule
 # A `boundary_ratio` above every noise level, with which a model of two transformers uses only the second.
@@ -56,7 +58,9 @@ class PartialPipeline:
     """Builds a family's text-to-video or image-to-video pipeline from the given parts, and runs one stage's part of it."""
 
     def __init__(self, family: DiffusersFamily, parts: Mapping[str, Any], *, device: torch.device) -> None:
-        self._family, self._parts, self._device = family, parts, device
+        self._family = family
+        self._parts = parts
+        self._device = device
         self._settings = {key: value for key, value in read_json(family.folder / INDEX).items() if not isinstance(value, list)}
 
     @property
@@ -76,7 +80,8 @@ class PartialPipeline:
 
     def encode_prompt(self, prompt: str, *, negative_prompt: str | None) -> list[Any]:
         """Return all that the pipeline's `encode_prompt` returns, in the order of its calls: some pipelines call it twice."""
-        kind, made = self._family.kind, list[Any]()
+        kind = self._family.kind
+        made = list[Any]()
         scale = UNGUIDED_SCALE if negative_prompt is None else GUIDED_SCALE
         pipeline = self._make((kind.text or kind.pipeline).name, scale=scale)
         _record(pipeline, "encode_prompt", made)
@@ -92,7 +97,8 @@ class PartialPipeline:
         `processed` has the results of methods of its video processor, which then do not run.
         """
         assert self._family.kind.image_pipeline is not None, "requests with a picture are refused"
-        pipeline, made = self._make(self._family.kind.image_pipeline.name, scale=UNGUIDED_SCALE), EncodedImage({}, [])
+        pipeline = self._make(self._family.kind.image_pipeline.name, scale=UNGUIDED_SCALE)
+        made = EncodedImage({}, [])
         _play(pipeline, "encode_prompt", prompt)
         for method, results in processed.items():
             _play(pipeline.video_processor, method, results)
@@ -118,7 +124,8 @@ class PartialPipeline:
 
     def sampler(self, call: Sample, *, generator: torch.Generator, stand_in: Callable[[str, Any], Any]) -> tuple[Any, Arguments]:
         """Return the pipeline that samples a call, and its arguments. It calls what `stand_in` makes of each transformer and its name."""
-        kind, first_frame = self._family.kind, cast(TensorTree | None, call.first_frame)
+        kind = self._family.kind
+        first_frame = cast(TensorTree | None, call.first_frame)
         name = (kind.pipeline if first_frame is None or kind.image_pipeline is None else kind.image_pipeline).name
         transformers = {each: stand_in(each, self._parts[each]) for each in TRANSFORMER_NOISE if each in self._parts}
         pipeline = self._make(name, scale=call.guidance_scale, schedule=call.schedule, steps=call.num_inference_steps, **transformers)

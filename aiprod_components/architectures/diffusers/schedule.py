@@ -18,7 +18,8 @@ def noise_levels(schedule: Schedule, *, steps: int, own_shift: float | None) -> 
     """
     if schedule.sigmas is not None:
         return np.array(schedule.sigmas[:-1])
-    even, shift = np.linspace(1, 1 / steps, steps), schedule.flow_shift or own_shift or 1.0
+    even = np.linspace(1, 1 / steps, steps)
+    shift = schedule.flow_shift or own_shift or 1.0
     return shift * even / (1 + (shift - 1) * even)
 
 

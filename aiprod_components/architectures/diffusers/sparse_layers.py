@@ -62,7 +62,8 @@ class SparseLayers:
 
     def _add_to(self, network: Any) -> dict[str, torch.Size]:
         """Add the layers on the meta device, and return the shapes of their weights."""
-        method, shapes = self.sparse.method, dict[str, torch.Size]()
+        method = self.sparse.method
+        shapes = dict[str, torch.Size]()
         for number, block in enumerate(network.blocks):
             attn = block.attn1
             # The authors of SLA do not quantize its small layer either.

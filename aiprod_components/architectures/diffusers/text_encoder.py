@@ -31,7 +31,8 @@ class DiffusersPromptEncoder:
 
     def run(self, call: EncodePrompt, progress: Progress) -> TensorTree:
         """Encode the prompt, and the negative prompt if there is one. A call without guidance has none."""
-        prompt, negative = cast(str, call.prompt), call.negative_prompt
+        prompt = cast(str, call.prompt)
+        negative = call.negative_prompt
         if self._in_pairs and negative is not None:
             encoded = [(self._encode_alone(prompt), self._negative(negative))]
         else:

@@ -35,7 +35,8 @@ MAX_SHIFT = 5.0
 SAMPLE_STEPS = 20  # steps of the sample videos made during training; fewer than the usual 40 or 50, since they are made repeatedly
 # For memory estimates: the activations that autograd saves for a block, plus half as much for gradients. The second
 # number is for models with a noise level per token.
-ACTIVATIONS, ACTIVATIONS_WITH_TOKEN_LEVELS = 40, 70
+ACTIVATIONS = 40
+ACTIVATIONS_WITH_TOKEN_LEVELS = 70
 PROJECTIONS = r"to_(q|k|v|out\.0)"
 # The layers of each block that a LoRA can target, by group. Other trainers target the first three groups.
 LORA_LAYER_GROUPS = {
@@ -51,7 +52,8 @@ class WanNetwork:
 
     def __init__(self, family: DiffusersFamily, placement: Placement) -> None:
         (name,) = family.networks_of("denoiser")
-        self._family, self._device = family, placement.device
+        self._family = family
+        self._device = placement.device
         transformer: Any = family.load(name)
         options = place_for_training(transformer, family.options, placement)
         self.module: nn.Module = prepare_transformer(transformer, options, device=self._device, moved=not placement.sharded)
@@ -69,8 +71,10 @@ class WanNetwork:
         extra_inputs: Mapping[str, Tensor] = NO_EXTRA_INPUTS,
     ) -> Float[Tensor, "B N C"]:
         assert reference is None and sound is None, "planning refuses both for this network"
-        latents, timestep = as_latents(noisy), rearrange(levels * TIMESTEPS, "b 1 t h w -> b (t h w)")
-        length, dtype = self._family.kind.call["max_sequence_length"], self._family.options.dtype
+        latents = as_latents(noisy)
+        timestep = rearrange(levels * TIMESTEPS, "b 1 t h w -> b (t h w)")
+        length = self._family.kind.call["max_sequence_length"]
+        dtype = self._family.options.dtype
         inputs = {
             "hidden_states": torch.cat([latents, extra_inputs[CONDITION_KEY]], dim=1) if CONDITION_KEY in extra_inputs else latents,
             "encoder_hidden_states": torch.cat([F.pad(each.embeds, (0, 0, 0, length - each.embeds.shape[1])) for each in prompts]),

@@ -216,13 +216,16 @@ class _OwnTiles:
         self.made: list[Tensor] = []
         self.owners: list[int] = []  # of each call
         self.returns_cache = "conv_cache" in signature(decoder.forward).parameters
-        self._decoder, self._rank, self._work = decoder, rank, [0] * ranks
+        self._decoder = decoder
+        self._rank = rank
+        self._work = [0] * ranks
         self._features: object = None
 
     def __call__(self, tile: Tensor, *args: Any, **kwargs: Any) -> Any:
         features = kwargs.get("feat_cache")  # Wan's cache, which is another list for each tile
         continues = kwargs.get("conv_cache") is not None or (features is not None and features is self._features)
-        self._features, owner = features, self.owners[-1] if continues else self._work.index(min(self._work))
+        self._features = features
+        owner = self.owners[-1] if continues else self._work.index(min(self._work))
         self.owners.append(owner)
         self._work[owner] += tile.numel()
         cache: Any = {}

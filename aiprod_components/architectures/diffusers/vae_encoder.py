@@ -67,7 +67,9 @@ class DiffusersVAEEncoder:
         self._vae = parts["vae"]
         self._processor = VideoProcessor(vae_scale_factor=spatial_compression_of(self._vae))
         self._wan: WanEncoder | None = getattr(self._vae, "wan_encoder", None)
-        self._pipeline, self._family, self._device = PartialPipeline(family, parts, device=device), family, device
+        self._pipeline = PartialPipeline(family, parts, device=device)
+        self._family = family
+        self._device = device
 
     def prepared_bytes(self, call: EncodeFirstFrame) -> int:
         """Estimate the RAM that `prepare` takes: RGB frames as uint8, and reference images as FP32."""

@@ -19,7 +19,8 @@ from aiprod_components.tensors import PromptEmbeds, TensorTree
 from aiprod_components.values import VideoShape
 
 # Names of the extra inputs of image-to-video models: the conditioning channels, and for Wan 2.1 the CLIP image embeddings.
-CONDITION_KEY, IMAGE_EMBEDS_KEY = "condition", "image_embeds"
+CONDITION_KEY = "condition"
+IMAGE_EMBEDS_KEY = "image_embeds"
 PATCH = 2  # latents along each side of a token
 
 
@@ -36,7 +37,8 @@ class WanCodec:
     """Encodes clips and captions for training. Each encoder is loaded at its first use."""
 
     def __init__(self, family: DiffusersFamily, device: torch.device) -> None:
-        self._family, self._device = family, device
+        self._family = family
+        self._device = device
 
     @torch.inference_mode()
     def encode_clip(self, pixels: UInt8[Tensor, "1 T H W 3"], video: VideoShape) -> dict[str, Tensor]:
@@ -60,7 +62,8 @@ class WanCodec:
 
         The grey frames must pass through the VAE, since their latents are not zero.
         """
-        known, time = torch.zeros(frames.shape[2], device=self._device), self._family.grid.time
+        known = torch.zeros(frames.shape[2], device=self._device)
+        time = self._family.grid.time
         known[given] = 1
         latents = self._encode(frames * known[:, None, None])
         mask = rearrange(torch.cat([known[:1].expand(time - 1), known]), "(t c) -> 1 c t 1 1", c=time)  # the first latent has one frame

@@ -23,7 +23,8 @@ LICENCE_FILES = ("LICENSE", "LICENSE.txt", "LICENSE.md")  # the names that a lic
 UNKNOWN_LICENCE = "not said in the checkpoint's folder; see the terms under which it was published"
 
 # The prefixes of weight file names, in transformers and in diffusers.
-TRANSFORMERS_STEM, DIFFUSERS_STEM = "model", "diffusion_pytorch_model"
+TRANSFORMERS_STEM = "model"
+DIFFUSERS_STEM = "diffusion_pytorch_model"
 # The parts that the transformers library loads, by name prefix. A part is a subfolder with one component, such as
 # `vae`.
 TRANSFORMERS_PARTS = ("text_encoder", "image_encoder")
@@ -128,7 +129,8 @@ def _is_whole(index: Path) -> bool:
 
 def weight_files(part: Path) -> list[Path]:
     """Return the files that diffusers loads a part's weights from. Raises CheckpointError when there are none."""
-    whole, index = _single_file(part), _index(part)
+    whole = _single_file(part)
+    index = _index(part)
     # Where both exist, transformers reads the single file, and diffusers follows the index.
     if whole.is_file() and (stem_of(part) == TRANSFORMERS_STEM or not index.is_file()):
         return [whole]
@@ -144,7 +146,8 @@ def weight_files(part: Path) -> list[Path]:
 def check_weights(part: Path) -> set[str]:
     """Return the names of a part's weights. Raises CheckpointError when its config or weights are missing, cut off or not loadable."""
     _check_config(part)
-    files, index = weight_files(part), _index(part)
+    files = weight_files(part)
+    index = _index(part)
     if files == [_single_file(part)]:
         return set(read_shapes(files[0]))
     weight_map = read_index(index)

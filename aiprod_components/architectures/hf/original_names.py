@@ -42,7 +42,8 @@ class OriginalNames:
     def translate(self, layout: Layout, *, known: Shapes, stored: Shapes) -> Layout:
         """Return a LoRA's layout under diffusers' names. `stored` has the shapes of the file's tensors."""
         originals = self.layers(known)
-        layers, skipped = dict[str, Layer](), [*layout.skipped]
+        layers = dict[str, Layer]()
+        skipped = [*layout.skipped]
         for name, layer in layout.layers.items():
             parts = originals.get(name, [name])
             if (rows := self._rows(name, layer, parts, known)) is None:

@@ -27,7 +27,8 @@ def build_network(library: str, kind: str, *, folder: Path | None = None, sizes:
     torch.set_default_dtype(dtype)
     try:
         if library == "transformers":
-            kind_of_config, attention = network.config_class, {"attn_implementation": ATTENTION_IMPLEMENTATION}
+            kind_of_config = network.config_class
+            attention = {"attn_implementation": ATTENTION_IMPLEMENTATION}
             if folder is None:
                 made = network(kind_of_config(**sizes, **attention))
             else:

@@ -136,7 +136,9 @@ def _wide_in_encoder(encoder: Any) -> list[str]:
     The head may share their weights. The first layer tells pipelines the network's dtype. T5's class declares the last layer of each
     feed-forward, and casts activations to the dtype in which that is stored.
     """
-    declared, head = encoder._keep_in_fp32_modules or (), encoder.get_output_embeddings()  # the declaration has no public name
+    # The declaration has no public name.
+    declared = encoder._keep_in_fp32_modules or ()
+    head = encoder.get_output_embeddings()
     first = next(encoder.named_parameters())[0].rpartition(".")[0]
     return [path for path, layer in encoder.named_modules() if path == first or layer is head or path.rpartition(".")[2] in declared]
 

@@ -26,7 +26,9 @@ from aiprod_components.kernels.freed_memory import return_freed_memory
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.start_cache import start_cache
 
-NOISE_IMAGES, NOISE_IMAGE_SIDE = 8, 128  # the number of noise images, and their side in pixels
+# The number of noise images, and their side in pixels.
+NOISE_IMAGES = 8
+NOISE_IMAGE_SIDE = 128
 HELD_OUT_IMAGES = 2  # images held out to validate the fit
 MIN_EXPLAINED_VARIANCE = 0.5  # the fraction of their colour variance that the fit must explain
 MAX_FRAMES = 9  # frames in one preview
@@ -85,7 +87,8 @@ def fit_colour_map(
     """Fit the map for a VAE in float32 (None: its latents are no colours). The images need more latents than these have channels."""
     images = photographic_noise(NOISE_IMAGES, side)
     kernel = next(weight for weight in vae.parameters() if weight.ndim > 3)
-    is_of_videos, given = kernel.ndim == 5, scale(images.to(kernel.device))
+    is_of_videos = kernel.ndim == 5
+    given = scale(images.to(kernel.device))
     # One by one, since not every VAE takes several.
     encoded = [vae.encode(image if is_of_videos else image[:, :, 0]).latent_dist.mode() for image in given.split(1)]
     latents = normalize(vae, torch.cat(encoded).cpu())

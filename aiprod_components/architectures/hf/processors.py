@@ -112,5 +112,6 @@ def _rotate(x: Float[Tensor, "B S N D"], rotation: Rotation) -> Float[Tensor, "B
 
 def rotate_pairs(x: Float[Tensor, "B S N D"], rotation: Rotation) -> Float[Tensor, "B S N D"]:
     """Rotate each pair of neighbouring channels by its angle, which may differ between heads."""
-    (cos, sin), (real, imaginary) = rotation, rearrange(x.float(), "b s n (d two) -> two b s n d", two=2)
+    (cos, sin) = rotation
+    (real, imaginary) = rearrange(x.float(), "b s n (d two) -> two b s n d", two=2)
     return rearrange([real * cos - imaginary * sin, real * sin + imaginary * cos], "two b s n d -> b s n (d two)").to(x.dtype)

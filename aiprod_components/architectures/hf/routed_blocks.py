@@ -13,7 +13,9 @@ from aiprod_components.stages.block_cache import BlockRunner, Streams
 # A route takes the real blocks, and yields the callables that the transformer's loop runs in their place.
 Route = Callable[[Iterator[Any]], Iterator[Any]]
 # The block arguments that hold tokens. As positional arguments, the video's come first and the prompt's second.
-VIDEO_ARGUMENT, AUDIO_ARGUMENT, PROMPT_ARGUMENT = "hidden_states", "audio_hidden_states", "encoder_hidden_states"
+VIDEO_ARGUMENT = "hidden_states"
+AUDIO_ARGUMENT = "audio_hidden_states"
+PROMPT_ARGUMENT = "encoder_hidden_states"
 
 
 class RoutedBlocks(nn.ModuleList):

@@ -30,7 +30,8 @@ def gather_tiles(own: Sequence[Tensor], owners: Sequence[int], *, like: Tensor, 
     """
     # First share the tiles' shapes, so that rank 0 can allocate their memory. Before each exchange, `vote_ready` waits for
     # all ranks, and raises on all of them if one has failed, for example by running out of memory.
-    rank, shapes = group.rank(), torch.zeros(len(owners), like.ndim, dtype=torch.int64)
+    rank = group.rank()
+    shapes = torch.zeros(len(owners), like.ndim, dtype=torch.int64)
     for number, tile in zip((number for number, owner in enumerate(owners) if owner == rank), own, strict=True):
         shapes[number] = torch.tensor(tile.shape)
     vote_ready(group)

@@ -55,7 +55,8 @@ def convert_file(
     source: Path, folder: Path, *, base: Path | None, variant: str | None, version: str | None, watch: ReportProgress
 ) -> list[str]:
     """Convert a file, and return the lines to show the user. If `version` is given, the file must match it. Raises as `convert` does."""
-    chosen, found = variant or _variant_in(source.stem), version_of_names(list(read_shapes(source)))
+    chosen = variant or _variant_in(source.stem)
+    found = version_of_names(list(read_shapes(source)))
     if None not in (version, found) and version != found:
         raise InvalidRequestError(f"{source} is of LTX-2 {found}, not {version}; leave out --version", field="version")
     convert(source, folder, base=base, variant=chosen, watch=watch)
@@ -220,7 +221,8 @@ def _translate(source: Path, names: list[str], *, part: str, base: Path, made: P
 
 def _sizes(source: Path, translated: dict[str, list[str]]) -> dict[str, int]:
     """Estimate the bytes of each translated part by its fraction of the names, for the progress bar."""
-    whole, names = source.stat().st_size, sum(map(len, translated.values()))
+    whole = source.stat().st_size
+    names = sum(map(len, translated.values()))
     return {part: whole * len(own) // names for part, own in translated.items()}
 
 

@@ -70,7 +70,8 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
 
         With `ranks`, other processes each compute a shard of the tokens.
         """
-        self._family, self._device = family, device
+        self._family = family
+        self._device = device
         # Previews come from the tiny decoder if there is one, and otherwise from a map of latents to colours.
         self._tiny = load_tiny_decoder(family, device=device)
         self._colours = None
@@ -100,7 +101,8 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
     def start(self, call: Denoise | DenoiseAudio | Refine | PreparedSampling) -> JointState:
         prepared = PreparedSampling.of(call)
         asked = prepared.call
-        grid, tokens = self._family.grid, self._placeholders
+        grid = self._family.grid
+        tokens = self._placeholders
         if isinstance(asked, DenoiseAudio):
             positions, audio_positions = self._network.positions(placeholder_video(asked.video, grid=grid, tokens=tokens))
             return start_audio(asked, grid=grid, positions=positions, audio_positions=audio_positions, tokens=tokens)

@@ -112,7 +112,8 @@ class JointNetwork:
     def positions(self, video: VideoShape) -> tuple[Float[Tensor, "1 3 S 2"], Float[Tensor, "1 1 L 2"]]:
         """Return the start and end of each video and audio token in seconds and pixels."""
         _, frames, height, width = self._family.grid.shape_of(video)
-        own, audio = self._transformer.rope, self._transformer.audio_rope
+        own = self._transformer.rope
+        audio = self._transformer.audio_rope
         return (
             own.prepare_video_coords(1, frames, height, width, self._device, fps=video.frame_rate),
             audio.prepare_audio_coords(1, self._family.grid.audio_tokens_of(video), self._device),
@@ -135,7 +136,8 @@ class JointNetwork:
         return row.computed is not None and not self._family.options.cache
 
     def _forward(self, rows: list[Row], shared: SharedBlocks, *, video: VideoShape) -> list[RowPrediction]:
-        kind, (_, frames, height, width) = rows[0].kind, self._family.grid.shape_of(video)
+        kind = rows[0].kind
+        (_, frames, height, width) = self._family.grid.shape_of(video)
         prompts = [_prompt(row) for row in rows]
         dtype = prompts[0][0].dtype
         timestep = torch.stack([row.sigma for row in rows]) * TIMESTEPS
@@ -165,7 +167,8 @@ class JointNetwork:
             use_cross_timestep=self._family.version.cross_timestep,
             return_dict=False,
         )
-        options, blocks = self._family.options, self._transformer.transformer_blocks
+        options = self._family.options
+        blocks = self._transformer.transformer_blocks
         remembers = any(row.remembers for row in rows)
         runner = BlockRunner([row.computed for row in rows], threshold=options.cache, remembers=remembers, shares=self._shards)
         with (

@@ -22,7 +22,9 @@ from aiprod_components.stages.block_cache import BlockResiduals
 from aiprod_components.tensors import AudioLatents, Latents, PromptEmbeds
 from aiprod_components.values import LatentGrid, VideoShape
 
-AUDIO_CHANNELS, AUDIO_BINS = 8, 16  # the channels and mel bins of an audio latent
+# The channels and mel bins of an audio latent.
+AUDIO_CHANNELS = 8
+AUDIO_BINS = 16
 PassInputs = tuple[int, Tensor, Tensor, Tensor]  # the inputs of a cached pass: its step, video tokens, audio tokens and noise level
 
 
@@ -234,18 +236,22 @@ def _pin_tokens(call: Denoise | Refine, *, grid: LatentGrid, draft: Latents | No
     tokens = torch.cat([tokens, *guides], dim=1)
     if not call.pins and not call.guides:
         return tokens, None
-    clean, strength = torch.zeros_like(tokens), torch.zeros_like(tokens[:, :, :1])
+    clean = torch.zeros_like(tokens)
+    strength = torch.zeros_like(tokens[:, :, :1])
     frame = latents.shape[3] * latents.shape[4]
     for pin in call.pins:
         first, end = pin.part or (0, None)
         values = tokens_of(cast(Latents, pin.latents).video[:, :, first:end]).to(tokens.dtype)
         start = grid.latent_frame(pin.frame) * frame
         span = slice(start, start + values.shape[1])
-        tokens[:, span], clean[:, span], strength[:, span] = values, values, pin.strength
+        tokens[:, span] = values
+        clean[:, span] = values
+        strength[:, span] = pin.strength
     start = tokens.shape[1] - sum(guide.shape[1] for guide in guides)
     for guide, values in zip(call.guides, guides, strict=True):
         span = slice(start, start + values.shape[1])
-        clean[:, span], strength[:, span] = values, guide.strength
+        clean[:, span] = values
+        strength[:, span] = guide.strength
         start += values.shape[1]
     return tokens, PinnedTokens(strength, clean)
 
@@ -253,13 +259,15 @@ def _pin_tokens(call: Denoise | Refine, *, grid: LatentGrid, draft: Latents | No
 def _pin_audio(pins: tuple[AudioPin, ...], *, length: int, normalization: Normalization) -> PinnedTokens | None:
     if not pins:
         return None
-    strength, clean = torch.zeros(1, length, 1), torch.zeros(1, length, AUDIO_CHANNELS * AUDIO_BINS)
+    strength = torch.zeros(1, length, 1)
+    clean = torch.zeros(1, length, AUDIO_CHANNELS * AUDIO_BINS)
     for pin in pins:
         audio = cast(Latents | AudioLatents, pin.sound).audio
         assert audio is not None, "pinned latents have sound"
         values = normalization.normalize(audio_tokens_of(audio.float()[:, :, slice(*pin.part)]))
         span = slice(pin.at, pin.at + values.shape[1])
-        strength[:, span], clean[:, span] = pin.strength, values
+        strength[:, span] = pin.strength
+        clean[:, span] = values
     return PinnedTokens(strength, clean)
 
 

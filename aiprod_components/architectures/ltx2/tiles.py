@@ -44,7 +44,9 @@ class Scale:
     side: int
 
 
-LATENT_SCALE, PIXEL_SCALE = Scale(1, 1), Scale(8, 32)  # a latent covers 8 frames (the first only one) of 32 x 32 pixels
+# A latent covers 8 frames (the first only one) of 32 x 32 pixels.
+LATENT_SCALE = Scale(1, 1)
+PIXEL_SCALE = Scale(8, 32)
 CHANNELS = {LATENT_SCALE: 128, PIXEL_SCALE: 3}
 FIXED_TILE = TileSize(frames=9, side=24, overlap_frames=4, overlap_side=4)  # the fixed tile: 65 frames of 768 x 768
 UNTILED = TileSize(frames=10**6, side=10**6, overlap_frames=0, overlap_side=0)  # a tile that covers any video: no tiling

@@ -27,7 +27,8 @@ from aiprod_components.values import VideoShape
 
 # Regexes for layer names within a block: the video's layers, the audio's layers, and the cross-attention between the
 # two.
-PROJECTIONS, FEED_FORWARD = r"to_(q|k|v|out\.0)", r"ff\.net\.(0\.proj|2)"
+PROJECTIONS = r"to_(q|k|v|out\.0)"
+FEED_FORWARD = r"ff\.net\.(0\.proj|2)"
 VIDEO_LAYERS = rf"(attn[12]\.{PROJECTIONS}|{FEED_FORWARD})"
 AUDIO_LAYERS = f"audio_{VIDEO_LAYERS}"
 CROSS_ATTENTION_LAYERS = rf"(audio_to_video|video_to_audio)_attn\.{PROJECTIONS}"
@@ -46,7 +47,8 @@ class LTX2Network:
     """The stage 1 transformer as the training loop sees it: a module, its blocks, and `predict`."""
 
     def __init__(self, family: LTX2Family, placement: Placement) -> None:
-        self._family, self._device = family, placement.device
+        self._family = family
+        self._device = placement.device
         transformer: Any = family.load(family.transformer)
         options = place_for_training(transformer, family.options, placement)
         transformer = prepare_transformer(transformer, options, device=self._device, moved=not placement.sharded)
@@ -65,16 +67,20 @@ class LTX2Network:
         extra_inputs: Mapping[str, Tensor] = NO_EXTRA_INPUTS,
     ) -> Float[Tensor, "B N C"]:
         transformer: Any = self.module
-        count, grid, dtype = len(noisy), self._family.grid, self._family.dtype
+        count = len(noisy)
+        grid = self._family.grid
+        dtype = self._family.dtype
         _, frames, height, width = grid.shape_of(video)
-        tokens, noise = tokens_of(noisy), rearrange(levels, "b 1 t h w -> b (t h w)")
+        tokens = tokens_of(noisy)
+        noise = rearrange(levels, "b 1 t h w -> b (t h w)")
         positions = transformer.rope.prepare_video_coords(count, frames, height, width, self._device, fps=video.frame_rate)
         if reference is not None:
             size = replace(video, height=reference.shape[3] * grid.space, width=reference.shape[4] * grid.space)
             beside = guide_positions(Guide(Latents(reference), size, 0, 1.0), video=video, grid=grid).to(self._device)
             positions = torch.cat([positions, beside.expand(count, -1, -1, -1)], dim=2)
             clean = tokens_of(reference)
-            tokens, noise = torch.cat([tokens, clean], dim=1), torch.cat([noise, torch.zeros(clean.shape[:2])], dim=1)
+            tokens = torch.cat([tokens, clean], dim=1)
+            noise = torch.cat([noise, torch.zeros(clean.shape[:2])], dim=1)
         embeds, audio_embeds, mask = (
             torch.cat([cast(Tensor, getattr(prompt, part)) for prompt in prompts]).to(self._device, dtype)
             for part in ("embeds", "audio_embeds", "mask")

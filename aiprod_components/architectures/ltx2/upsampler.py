@@ -20,7 +20,8 @@ class LTX2Upsampler:
         networks = [name for name in ("upsampler", "temporal_upsampler") if family.has(name)] or ["upsampler"]
         self._networks = {name: load_shared(family, "upsampler", COMPONENT_FOLDERS[name], device=device) for name in networks}
         self._normalization = Normalization.of_video(family, device=device)
-        self._dtype, self._device = family.dtype, device
+        self._dtype = family.dtype
+        self._device = device
 
     @torch.inference_mode()
     def run(self, call: Upsample, progress: Progress) -> Latents:

@@ -28,7 +28,8 @@ class LTX2VAEDecoder(MultiRankDecoder):
         """Load the VAE. With `ranks`, other processes decode some of the tiles."""
         super().__init__(family, partial(TileDecoder, family), device=device, ranks=ranks)
         self._normalization = Normalization.of_video(family, device=device)
-        self._dtype, self._tiling = family.dtype, family.options.tiling
+        self._dtype = family.dtype
+        self._tiling = family.options.tiling
         # The memory budget decides the size of the tiles. With the option `reference`, the tiles are fixed.
         self._budget = None if family.options.reference else memory_budget_of(family, device)
         self._rank_count = 1 if ranks is None else ranks.count
@@ -70,6 +71,7 @@ class TileDecoder:
 
     def decode_shard(self, tiles: list[Tensor]) -> list[Tensor]:
         """Decode this rank's tiles, which are all of one size. Rank 0 returns those of all ranks."""
-        rank, ranks = self._group.rank(), self._group.size()
+        rank = self._group.rank()
+        ranks = self._group.size()
         own = list(decode_each(self.vae, tiles[rank::ranks]))
         return gather_tiles(own, [number % ranks for number in range(len(tiles))], like=tiles[0], group=self._group)

@@ -61,7 +61,8 @@ class LTX2VAEEncoder:
         self._apply_crf = apply_image_conditioning_crf  # imported here, and not by several threads at once
         self._vae: Any = load_vae(family, "vae_encoder", device=device)
         self._normalization = Normalization.of_video(family, device=device)
-        self._family, self._device = family, device
+        self._family = family
+        self._device = device
         self._tiling = family.options.tiling
         self._budget = None if family.options.reference else memory_budget_of(family, device)
         self._images = ImageCache()
@@ -134,7 +135,8 @@ class LTX2VAEEncoder:
 def _crop(pixels: UInt8[np.ndarray, "h w 3"], *, height: int, width: int) -> UInt8[np.ndarray, "H W 3"]:
     """Cut out the largest centre with the aspect of width x height."""
     rows, columns = pixels.shape[:2]
-    high, wide = min(rows, max(round(columns * height / width), 1)), min(columns, max(round(rows * width / height), 1))
+    high = min(rows, max(round(columns * height / width), 1))
+    wide = min(columns, max(round(rows * width / height), 1))
     top, left = (rows - high) // 2, (columns - wide) // 2
     return pixels[top : top + high, left : left + wide]
 

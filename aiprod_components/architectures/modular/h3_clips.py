@@ -22,7 +22,8 @@ def encode_reference(pipeline: Any, frames: UInt8[np.ndarray, "T H W 3"], *, wat
     config = pipeline.vae.config
     # H3 encodes videos of n * `length` + `rest` frames, where `length` is the frames of one clip. Cut the video to
     # that.
-    length, rest = pipeline.vae_frames_per_chunk, pipeline.vae_latents_per_chunk
+    length = pipeline.vae_frames_per_chunk
+    rest = pipeline.vae_latents_per_chunk
     used = torch.from_numpy(frames[: max((len(frames) - rest) // length, 1) * length + rest])
     # The VAE drops the last `token_drop` latents of whatever it encodes. That must happen once, at the end of the
     # video, so encode the clips with a copy that drops none. The copy shares the weights.

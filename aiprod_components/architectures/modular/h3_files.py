@@ -15,10 +15,9 @@ from aiprod_components.lora.layers import rename
 
 Tensors = dict[str, Any]  # lazy tensors by name
 
-FILE_TABLE_KEY, NETWORK_TABLE_KEY = (
-    "adaln_t_table",
-    "time_embedder.table",
-)  # the timestep table of a pruned file (see `h3_pruned.py`), and our name for it
+# The timestep table of a pruned file (see `h3_pruned.py`), and our name for it.
+FILE_TABLE_KEY = "adaln_t_table"
+NETWORK_TABLE_KEY = "time_embedder.table"
 USED_ENCODER_LAYERS = 50  # H3 uses the text encoder's hidden state after this many layers, without a final norm
 # Regex replacements from ComfyUI's tensor names to those of the libraries: for the text encoder, and for the VAE.
 ENCODER_NAMES = {r"^model\.(?=embed_tokens\.|layers\.)": "model.language_model.", r"^visual\.": "model.visual."}

@@ -17,7 +17,9 @@ AUDIO_VAE_HELP = "A single file for the weights of the audio VAE, here or as ORG
 SPARSITY_HELP = "For FastH3: the share of the video's keys that attention skips, instead of the published one. 0 is dense."
 QKV_LAYOUT_HELP = "The order of the rows of qkv_proj in a single file of H3: stacked (ComfyUI's) or interleaved by head (the official one)."
 CONDITIONING_HELP = "conditioning does so only with the text encoder, and with the layers that make H3's modulations."
-STACKED, INTERLEAVED = "stacked", "interleaved"  # the values of `qkv_layout`
+# The values of `qkv_layout`.
+STACKED = "stacked"
+INTERLEAVED = "interleaved"
 UNSUPPORTED_OPTIONS = ("tiling", "compile", "transformer_2")  # options of `ComputeOptions` that modular pipelines do not have
 
 

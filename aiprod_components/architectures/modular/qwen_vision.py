@@ -117,7 +117,8 @@ class VisionProcessor(ProcessorMixin):
 
 def _video_config(folder: Path) -> Mapping[str, Any]:
     """Read the first of the three places where transformers looks for it."""
-    whole, own = folder / "processor_config.json", folder / "video_preprocessor_config.json"
+    whole = folder / "processor_config.json"
+    own = folder / "video_preprocessor_config.json"
     if whole.is_file() and (nested := read_json(whole).get("video_processor")):
         return nested
     return read_json(own if own.is_file() else folder / "preprocessor_config.json")

@@ -13,7 +13,10 @@ from aiprod_components.media.audio import probe_audio
 from aiprod_components.media.footage import probe_footage
 from aiprod_components.values import Footage, InputAudio, LatentGrid, VideoShape
 
-IMAGES_FIELD, VIDEOS_FIELD, AUDIOS_FIELD = "reference_images", "reference_videos", "reference_sounds"  # the request fields
+# The request fields.
+IMAGES_FIELD = "reference_images"
+VIDEOS_FIELD = "reference_videos"
+AUDIOS_FIELD = "reference_sounds"
 USUAL_ASPECT = 114 / 64  # the aspect ratio of a 16:9 image after rounding to whole tokens
 MERGED_FRAMES = 2  # consecutive frames that the text encoder merges into one set of tokens
 
@@ -65,7 +68,8 @@ class References:
 
     def shape_of(self, footage: Footage) -> VideoShape:
         """Return the shape at which a video is read."""
-        own, video = probe_footage(footage), self.images.video
+        own = probe_footage(footage)
+        video = self.images.video
         frames = min(math.floor(own.seconds * video.frame_rate + 0.5), video.num_frames)
         return VideoShape(frames, *self._canvas(own.height, own.width), video.frame_rate)
 
@@ -77,7 +81,8 @@ class References:
 
     def seen_shape_of(self, footage: Footage) -> VideoShape:
         """Return the shape of the frames that the text encoder sees of a video."""
-        shape, every = self.shape_of(footage), self.rules.encoder_frame_stride
+        shape = self.shape_of(footage)
+        every = self.rules.encoder_frame_stride
         return replace(shape, num_frames=math.ceil(shape.num_frames / every), frame_rate=shape.frame_rate / every)
 
     def seconds_of(self, medium: Footage | InputAudio) -> float:

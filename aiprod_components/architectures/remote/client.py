@@ -19,7 +19,9 @@ from aiprod_components.media.images import as_image, read_image
 from aiprod_components.retry_after import is_transient_status, read_retry_after
 from aiprod_components.values import InputImage, VideoShape
 
-CONNECT_SECONDS, RESPONSE_SECONDS = 5.0, 60.0  # timeouts for connecting, and for waiting on a response
+# Timeouts for connecting, and for waiting on a response.
+CONNECT_SECONDS = 5.0
+RESPONSE_SECONDS = 60.0
 TIMEOUT = httpx2.Timeout(RESPONSE_SECONDS, connect=CONNECT_SECONDS)
 BUSY_STATUSES = (429, 503)  # statuses that mean the server is full or still loading, and has not started a job
 DELETE_LATER_STATUS = 409  # the status with which a server refuses to delete a job for now
@@ -113,7 +115,8 @@ class EngineClient:
 
         `is_free` has the last word, once the request is ready to be sent.
         """
-        name, body = self._family.name, self._body(call)
+        name = self._family.name
+        body = self._body(call)
         if not is_free():
             return None
         try:
@@ -213,7 +216,8 @@ class EngineClient:
 
     def _check(self, answer: httpx2.Response) -> None:
         """Raise EngineError for a response other than 2xx."""
-        name, status = self._family.name, answer.status_code
+        name = self._family.name
+        status = answer.status_code
         if status in AUTH_ERROR_STATUSES:
             variable = self._family.options.key_variable
             way_out = "name the environment variable with its key as key_variable" if variable is None else f"correct ${variable}"

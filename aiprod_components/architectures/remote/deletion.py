@@ -15,14 +15,17 @@ from aiprod_components.errors import EngineError
 log = logging.getLogger(__name__)
 
 # Retries back off exponentially, from the first pause to the longest one, both in seconds. All tries take two hours.
-FIRST_PAUSE_SECONDS, MAX_PAUSE_SECONDS, MAX_TRIES = 0.25, 30.0, 240
+FIRST_PAUSE_SECONDS = 0.25
+MAX_PAUSE_SECONDS = 30.0
+MAX_TRIES = 240
 
 
 class Deleter:
     """Deletes a job as soon as `when()` is true. Retries run in a daemon thread for each job."""
 
     def __init__(self, client: EngineClient, overlaps: Overlaps | None) -> None:
-        self._client, self._overlaps = client, overlaps
+        self._client = client
+        self._overlaps = overlaps
 
     def delete(self, job: Job, *, when: Callable[[], bool]) -> None:
         if not (when() and self._try(job)):

@@ -66,7 +66,9 @@ class RemoteEngine:
     """The `engine` stage. It waits for as many videos at once as the model's servers can make."""
 
     def __init__(self, family: RemoteFamily, *, device: torch.device) -> None:
-        self._name, self._engine, self._client = family.name, family.engine, EngineClient(family)
+        self._name = family.name
+        self._engine = family.engine
+        self._client = EngineClient(family)
         self._overlaps = Overlaps(self._client) if family.engine.swaps_results else None
         self._deleter = Deleter(self._client, self._overlaps)
         self._slots = ServerSlots(family.servers, each=family.options.in_flight if self._overlaps is None else 1)
@@ -151,7 +153,9 @@ class RemoteEngine:
 
     def _await(self, job: Job, progress: Progress, notes: Notes, *, is_resumed: bool) -> bytes | RestartReason:
         """Return the job's file, or why it must be begun again."""
-        seen_at, percent, was_away = time.monotonic(), 0, is_resumed
+        seen_at = time.monotonic()
+        percent = 0
+        was_away = is_resumed
         while True:
             if (status := self._client.look(job.server, job.id)) is None:
                 was_away = True
@@ -164,7 +168,8 @@ class RemoteEngine:
                     "several servers, and each needs its own in url"
                 )
             else:
-                percent, was_away = max(percent, status.percent), False
+                percent = max(percent, status.percent)
+                was_away = False
                 if status.percent < 100:
                     seen_at = time.monotonic()
                 elif (ran_alone := self._overlaps is None or self._overlaps.ran_alone(job.server, job.id, after=job.after)) is False:

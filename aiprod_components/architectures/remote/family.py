@@ -75,7 +75,9 @@ class RemoteFamily(Family):
 
 def make(name: str, weights: None, options: RemoteOptions) -> Family:
     """Describe a model on other servers; nobody is asked for it yet. Raises ConfigError for options."""
-    url, engine, key_variable = options.url or (), options.engine, options.key_variable
+    url = options.url or ()
+    engine = options.engine
+    key_variable = options.key_variable
     servers = tuple(address.rstrip("/") for address in ([url] if isinstance(url, str) else url))
     if not servers or not all(map(VALID_URL.fullmatch, servers)):
         wrong = [re.sub(r"//.*@", "//…@", server) for server in servers if not VALID_URL.fullmatch(server)]  # which may have a password

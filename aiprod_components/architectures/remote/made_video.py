@@ -24,7 +24,8 @@ def read_made_video(data: bytes, *, name: str, image: InputImage | None = None, 
     `image`, if there is one. With `mute`, the audio track is removed. Raises EngineError, which names the model
     `name`, if the data is not a video.
     """
-    digest, count = hashlib.sha256(), 0
+    digest = hashlib.sha256()
+    count = 0
     try:
         with av.open(io.BytesIO(data), "r", **LENIENT_METADATA_OPTIONS) as container:
             stream = container.streams.video[0]

@@ -53,7 +53,8 @@ class Overlaps:
             return True
         if (jobs := self._client.list_newest(server)) is None:
             return None
-        ids, earlier = [NO_JOB, *(job.id for job in jobs)], after.split(",")
+        ids = [NO_JOB, *(job.id for job in jobs)]
+        earlier = after.split(",")
         if id not in ids or ids[ids.index(id) - 1] not in earlier:
             return False
         own, *later = jobs[ids.index(id) - 1 :]

@@ -24,7 +24,9 @@ from aiprod_components.models.tensor_file import TensorFile
 INT8 = "int8_tensorwise"  # despite its name, it may have one scale per row
 NVFP4 = "nvfp4"
 ROTATION_GROUP_SIZES = (4, 16, 64, 256, 1024, 4096)  # the valid group sizes of the ConvRot rotation
-TILE_ROWS, TILE_BLOCKS = 128, 4  # cuBLAS stores NVFP4's block scales in tiles of this size, and so do the files
+# CuBLAS stores NVFP4's block scales in tiles of this size, and so do the files.
+TILE_ROWS = 128
+TILE_BLOCKS = 4
 # The hint at the end of each error message.
 FORMATS_HINT = f"name a file in bfloat16, float8, scaled float8, GGUF, or ComfyUI's {INT8} or {NVFP4}"
 

@@ -16,7 +16,8 @@ if TYPE_CHECKING:
     from torch import Tensor
 
 # The key prefixes of the transformer and the VAE in an all-in-one checkpoint.
-TRANSFORMER_PREFIX, VAE_PREFIX = "model.diffusion_model.", "vae."
+TRANSFORMER_PREFIX = "model.diffusion_model."
+VAE_PREFIX = "vae."
 # Tensors to ignore: format markers, activation scales (activations are not quantized here), and an embedded tokenizer.
 IGNORED_TENSORS = re.compile(r"(^|\.)(scaled_fp8|comfy_quant|scale_input|input_scale|spiece_model|tekken_model|tokenizer_json)$")
 # Other networks in ComfyUI's files, also ignored: LTX-2's connectors, which come from the folder, and Gemma's unused encoders.
