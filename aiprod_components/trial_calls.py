@@ -47,7 +47,8 @@ _prompt_cache = deque[tuple[tuple[Family, EncodePrompt], Any]](maxlen=2)
 def trial_call(family: Family, name: str, *, is_small: bool = True) -> Call[Any]:
     """Return a stage's call for the smallest or the default video, with ones in place of other stages' results."""
     if name in (FLOW_STAGE, "audio_encoder"):
-        video = VideoShape(2 if name == FLOW_STAGE else family.grid.frames_in(2), 2 * UPLOAD_SIDE, 2 * UPLOAD_SIDE, family.video.frame_rate)
+        num_frames = 2 if name == FLOW_STAGE else family.grid.frames_in(2)
+        video = VideoShape(num_frames, 2 * UPLOAD_SIDE, 2 * UPLOAD_SIDE, family.video.frame_rate)
         return EstimateFlow(_footage(video), 0, video) if name == FLOW_STAGE else EncodeAudio(_footage(video), 0.0, video)
     plan = _plan(family, name, is_small=is_small)
     step = next(step for step in plan.steps if step.call.stage == name)

@@ -8,7 +8,7 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from aiprod_components.errors import NumericalError, WeightsChangedError
-from aiprod_components.media.output.technical_check import LOOKS
+from aiprod_components.media.output.technical_check import DETECTORS
 from deployments.api.metrics_page import VERSION, render_metrics
 from deployments.config.settings import ApiArgs
 from deployments.dispatcher.dispatcher import Dispatcher
@@ -101,7 +101,7 @@ def test_every_series_is_there_before_the_first_job(args, monkeypatch):
     counted = {name for metric in DISPATCHER_METRICS if metric.kind != "gauge" for name in metric.series}
     assert {(each.name, each.value) for each in before.samples if each.name in counted} == {(name, 0) for name in counted}
     assert {each.labels.get("reason") for each in before.samples} >= {*JOB_STATUS, "internal", "engine_failed"}
-    assert {each.labels.get("kind") for each in before.samples} >= LOOKS.keys()
+    assert {each.labels.get("kind") for each in before.samples} >= DETECTORS.keys()
 
 
 def test_a_removed_model_has_its_series_before_its_jobs_fail(args, monkeypatch):
