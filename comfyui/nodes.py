@@ -63,6 +63,9 @@ class AiprodVideo(io.ComfyNode):
         if given.get("allow_partial"):
             body["allow_partial"] = True
         if (picture := given.get("picture")) is not None:
+            if len(picture) > 1 and not given.get("allow_partial"):
+                way_out = "choose one with the node ImageFromBatch, or turn on allow_partial to use the first"
+                raise ValueError(f"AIPROD: picture is a batch of {len(picture)} images, and a video has one first frame; {way_out}")
             body["input_reference"] = {"image_url": _data_url("image/png", _png(picture))}
         if (reference := given.get("reference")) is not None:
             upload = as_upload(reference, may_cut=bool(frames or given.get("allow_partial")))

@@ -247,3 +247,10 @@ def test_the_registry_finds_what_it_demands() -> None:
     project = tomllib.loads((PACK / "pyproject.toml").read_text(encoding="utf-8"))
     assert {"name", "version", "urls"} <= project["project"].keys() and "PublisherId" in project["tool"]["comfy"]
     assert project["project"]["dependencies"] == [] and "comfyui" not in project["project"]["name"].lower()
+
+
+def test_a_batch_of_images_is_refused_unless_its_first_is_allowed(comfy: Any, api: Server) -> None:
+    with pytest.raises(ValueError, match=r"batch of 3 images.*ImageFromBatch.*allow_partial"):
+        run(comfy, picture=torch.ones(3, 64, 64, 3))
+    assert not created(api)
+    assert run(comfy, picture=torch.ones(3, 64, 64, 3), allow_partial=True)
