@@ -5,6 +5,7 @@ it.
 """
 
 import copy
+import math
 from collections.abc import Callable
 from typing import Any
 
@@ -18,24 +19,26 @@ from torch import Tensor
 
 @torch.inference_mode()
 def encode_reference(pipeline: Any, frames: UInt8[np.ndarray, "T H W 3"], *, watch: Callable[[], None]) -> Float[Tensor, "1 C t h w"]:
-    """Return the same latents as diffusers' block. `watch` is called after each clip, and may raise to stop the work."""
+    """Return the same latents as diffusers' block, if the video has a length that H3 encodes. Otherwise hold its last frame up to one.
+
+    Diffusers cuts such a video instead. `watch` is called after each clip, and may raise to stop the work.
+    """
     config = pipeline.vae.config
-    # H3 encodes videos of n * `length` + `rest` frames, where `length` is the frames of one clip. Cut the video to
-    # that.
+    # H3 encodes videos of n * `length` + `rest` frames, where `length` is the frames of one clip.
     length = pipeline.vae_frames_per_chunk
     rest = pipeline.vae_latents_per_chunk
-    used = torch.from_numpy(frames[: max((len(frames) - rest) // length, 1) * length + rest])
+    padded_length = max(math.ceil((len(frames) - rest) / length), 1) * length + rest
+    frame_numbers = torch.arange(padded_length).clamp(max=len(frames) - 1)
     # The VAE drops the last `token_drop` latents of whatever it encodes. That must happen once, at the end of the
     # video, so encode the clips with a copy that drops none. The copy shares the weights.
     vae = copy.copy(pipeline.vae)
     vae.register_to_config(token_drop=0)
 
     moments: list[Tensor] = []  # each clip's means and log-variances
-    for clip in used.split(length):
+    for numbers in frame_numbers.split(length):
+        clip = torch.from_numpy(frames)[numbers]
         pixels = rearrange(clip.to(vae.device), "t h w c -> 1 c t h w").float() / 255
         pixels = (pixels - _by_channel(pipeline.pixel_mean, pixels)) / _by_channel(pipeline.pixel_std, pixels)
-        if len(clip) == 1:  # the VAE would take one frame for an image, and not pad the clip
-            pixels = pixels.expand(-1, -1, 2, -1, -1)
         moments.append(vae.encode(pixels).latent_dist.parameters)
         watch()
 

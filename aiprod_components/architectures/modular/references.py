@@ -100,10 +100,10 @@ class References:
         return self.image_tokens + of_videos + math.ceil(self.audio_seconds * self.grid.audio_rate)
 
     def _whole_clips(self, shape: VideoShape) -> VideoShape:
-        """Cut a video down to a length of the grid, but not below one clip."""
+        """Pad a video to the next length of the grid, and to at least one clip, as the VAE encoder does."""
         rest = self.grid.frames_in(1)
-        clips = max((shape.num_frames - rest) // self.grid.time, 1)
-        return replace(shape, num_frames=min(clips * self.grid.time + rest, shape.num_frames))
+        clips = max(math.ceil((shape.num_frames - rest) / self.grid.time), 1)
+        return replace(shape, num_frames=clips * self.grid.time + rest)
 
     @property
     def seen_tokens(self) -> int:

@@ -46,18 +46,19 @@ IMAGES, VIDEOS, AUDIOS = "reference_images", "reference_videos", "reference_soun
 @cache
 def mixed():
     """Its first video is silent and shorter than two clips of the VAE, and its second upright, with mono sound."""
-    upright = clip(moving(43, height=96, width=64), sound=tone(1.5, rate=RATE, channels=1))
+    upright = clip(moving(39, height=96, width=64), sound=tone(1.5, rate=RATE, channels=1))
     return {IMAGES: [still()], VIDEOS: [clip(moving(18)), upright], AUDIOS: [voice(0.7)]}
 
 
+# Diffusers drops no frame of these videos: they have 5 + a multiple of 17, or 18 to 21, which it pads.
 FILES = {
     "mixed": mixed,
-    "video": lambda: {VIDEOS: [clip(moving(24), sound=tone(1, rate=RATE))]},
-    "shortest": lambda: {VIDEOS: [clip(moving(13))], AUDIOS: [voice(0.01)]},
+    "video": lambda: {VIDEOS: [clip(moving(22), sound=tone(1, rate=RATE))]},
+    "short": lambda: {VIDEOS: [clip(moving(18))], AUDIOS: [voice(0.01)]},
     "sound": lambda: {IMAGES: [still()], AUDIOS: [voice(2, channels=1), voice(1)]},
     "too long": lambda: {VIDEOS: [clip(moving(150, width=128), sound=tone(6.25, rate=RATE))], AUDIOS: [voice(7)]},
     "twelve": lambda: {IMAGES: [still(40 + each) for each in range(9)], VIDEOS: [clip(moving(22))], AUDIOS: [voice(1), voice(2)]},
-    "three of each": lambda: {VIDEOS: [clip(moving(each)) for each in (14, 21, 39)], AUDIOS: [voice(each) for each in (1, 2, 3)]},
+    "three of each": lambda: {VIDEOS: [clip(moving(each)) for each in (18, 21, 39)], AUDIOS: [voice(each) for each in (1, 2, 3)]},
 }
 
 
@@ -137,6 +138,18 @@ def test_every_client_gets_the_same_video(h3, model, original, tmp_path, monkeyp
     ended = CliRunner().invoke(app, [*words, *here, "-o", str(tmp_path / "made.mp4")], catch_exceptions=False)
     assert json.loads(ended.stdout)["frames_sha256"] == expected
     assert probe_footage(Footage((tmp_path / "made.mp4").read_bytes())).sound_channels == 2
+
+
+@pytest.mark.parametrize(("count", "valid"), [(13, 22), (38, 39)])
+def test_a_video_between_two_valid_lengths_is_encoded_whole_with_its_last_frame_held(count, valid, model):
+    def latents_of(frames):
+        call = call_of(planned(model, {VIDEOS: [clip(frames)]}).plan, "pictures")
+        (latents,) = model.stages["vae_encoder"].run(call, NoProgress()).open(CPU)[1]["condition_latents"]
+        assert call.tokens == latents[0, 0].numel() // 4
+        return latents
+
+    frames = moving(count)
+    assert torch.equal(latents_of(frames), latents_of(frames[np.minimum(np.arange(valid), count - 1)]))
 
 
 def test_a_phones_video_is_read_upright_at_the_models_rates(model):
