@@ -15,7 +15,7 @@ from torch import Tensor, nn
 from torch.overrides import TorchFunctionMode
 
 from aiprod_components.errors import CheckpointError, repair_hint
-from aiprod_components.files.unfinished_downloads import check_download
+from aiprod_components.files.unfinished_downloads import check_torch_file
 from aiprod_components.models.configs import read_config
 from aiprod_components.models.tensor_file import TensorFile
 
@@ -40,7 +40,7 @@ def save_model(model: nn.Module, path: Path, *, dtype: torch.dtype = torch.float
 
 def read_state_dict(source: Path) -> dict[str, Tensor]:
     """Read the tensors that `torch.save` wrote, without running code of the file. Raises CheckpointError."""
-    check_download(source)
+    check_torch_file(source)
     try:
         weights: Any = torch.load(source, map_location="cpu", weights_only=True)
     except (RuntimeError, EOFError, OSError, struct.error) as error:

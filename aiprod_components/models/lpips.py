@@ -11,7 +11,7 @@ from torch import Tensor, nn
 
 from aiprod_components.errors import CheckpointError, ConfigError
 from aiprod_components.extras import install_command
-from aiprod_components.files.unfinished_downloads import check_download
+from aiprod_components.files.unfinished_downloads import check_torch_file
 
 # The layers of torchvision's `alexnet.features` whose activations are compared, and their numbers of channels.
 COMPARED = (1, 4, 7, 9, 11)
@@ -68,7 +68,7 @@ def load_lpips(alexnet: Path) -> LPIPS:
 
 def _convolutions(alexnet: Path) -> dict[str, Any]:
     """Read the weights below `features`, by their names there. What is damaged has none."""
-    check_download(alexnet)
+    check_torch_file(alexnet)
     try:
         published: Any = torch.load(alexnet, map_location="cpu", weights_only=True)
     except (pickle.UnpicklingError, EOFError, LookupError, ValueError, TypeError):  # as the bytes of another file may have it

@@ -10,7 +10,7 @@ from safetensors import SafetensorError
 
 from aiprod_components.errors import CheckpointError
 from aiprod_components.files.file_changes import FileSnapshot
-from aiprod_components.files.unfinished_downloads import check_download
+from aiprod_components.files.unfinished_downloads import check_download, check_torch_file
 from aiprod_components.models.tensor_file import TensorFile
 
 Load = Callable[..., Any]  # a class's `from_pretrained`
@@ -100,7 +100,10 @@ def _list_weights(folder: Path) -> list[Path]:
 def _read_weights(file: Path) -> dict[str, Any]:
     import torch
 
-    return TensorFile(file).read_all() if file.suffix == ".safetensors" else torch.load(file, map_location="cpu", weights_only=True)
+    if file.suffix == ".safetensors":
+        return TensorFile(file).read_all()
+    check_torch_file(file)
+    return torch.load(file, map_location="cpu", weights_only=True)
 
 
 def first_sentence(error: Exception) -> str:

@@ -87,10 +87,10 @@ class TensorFile:
         self.path = path
         self._error = fault
         self._seen = FileSnapshot([path])
-        self._followed: set[str] = set()  # the all-zero tensors that `_check_zeros` has already accepted
         check_download(path)
         with self._reading():
             self.metadata, self.entries, self._first = self._read_header()
+        self._gaps = Gaps(path, self.entries, first=self._first)
 
     @property
     def shapes(self) -> dict[str, tuple[int, ...]]:
@@ -109,7 +109,7 @@ class TensorFile:
         entry = self.entries[key]
         with self._reading():
             tensor = read_tensor(self.path, self._first + entry.data_offsets[0], entry.shape, self.dtype_of(key))
-            if key not in self._followed and _is_matrix(entry) and _has_zero_ends(tensor):
+            if _is_matrix(entry) and _has_zero_ends(tensor):
                 self._check_zeros(key)
             return tensor
 
@@ -119,40 +119,12 @@ class TensorFile:
     def check_gaps(self) -> None:
         """Raise CheckpointError for a gap of zeros that a download has left, as `read` does, but without reading the tensors."""
         with self._reading():
-            for key, entry in self.entries.items():
-                if key not in self._followed and _is_matrix(entry):
-                    self._check_zeros(key)
-
-    @cached_property
-    def _order(self) -> list[str]:
-        return sorted(self.entries, key=lambda name: self.entries[name].data_offsets)
+            for key in self.entries:
+                self._check_zeros(key)
 
     def _check_zeros(self, key: str) -> None:
-        """Raise CheckpointError if a matrix of zeros lies in a gap that a downloader has left in a file of full size.
-
-        A model's own zeros begin with a tensor or a row. Those of a gap begin anywhere, and run on through whole matrices.
-        """
-        order = self._order
-        with self.path.open("rb", buffering=0) as content:
-
-            def read(name: str, start: int, stop: int) -> bytes:
-                begin, end = self.entries[name].data_offsets
-                span = range(self._first + begin, self._first + end)[start:stop]
-                return os.pread(content.fileno(), len(span), span.start)
-
-            def is_zero(name: str) -> bool:
-                return not any(read(name, 0, PROBE_BYTES) + read(name, -PROBE_BYTES, sys.maxsize))
-
-            if not is_zero(key):
-                return
-            place = order.index(key)
-            before = list(takewhile(is_zero, reversed(order[:place])))
-            run = [*before, *takewhile(is_zero, order[place:])]
-            is_long = sum(_is_matrix(self.entries[name]) for name in run) >= 2
-            cut = order[place - len(before) - 1]
-            if is_long and len(before) < place and _breaks_off(self.entries[cut], partial(read, cut)):
-                raise self._cut_off(f"a download has left zeros from the middle of {cut[:200]} on")
-            self._followed.update(run)
+        if (gap := self._gaps.find(key)) is not None:
+            raise self._cut_off(gap)
 
     @contextmanager
     def _reading(self) -> Iterator[None]:
@@ -202,6 +174,50 @@ class TensorFile:
 
     def _cut_off(self, reason: str) -> CheckpointError:
         return truncated_file_error(self.path, f"{self.path} {self._error} ({reason})", way_out=repair_hint(self.path))
+
+
+class Gaps:
+    """Finds the zeros that a downloader has left in a file of full size. The offsets of `entries` count from the byte `first`.
+
+    A model's own zeros begin with a tensor or a row. Those of a gap begin anywhere, and run on through whole matrices.
+    """
+
+    def __init__(self, path: Path, entries: dict[str, Entry], *, first: int = 0) -> None:
+        self._path = path
+        self._entries = entries
+        self._first = first
+        self._accepted: set[str] = set()  # the all-zero tensors that are the model's own
+
+    @cached_property
+    def _order(self) -> list[str]:
+        return sorted(self._entries, key=lambda name: self._entries[name].data_offsets)
+
+    def find(self, key: str) -> str | None:
+        """Describe the gap in which the tensor `key` lies, or return None. Raises OSError."""
+        if key in self._accepted or not _is_matrix(self._entries[key]):
+            return None
+        order = self._order
+        with self._path.open("rb", buffering=0) as content:
+
+            def read(name: str, start: int, stop: int) -> bytes:
+                begin, end = self._entries[name].data_offsets
+                span = range(self._first + begin, self._first + end)[start:stop]
+                return os.pread(content.fileno(), len(span), span.start)
+
+            def is_zero(name: str) -> bool:
+                return not any(read(name, 0, PROBE_BYTES) + read(name, -PROBE_BYTES, sys.maxsize))
+
+            if not is_zero(key):
+                return None
+            place = order.index(key)
+            before = list(takewhile(is_zero, reversed(order[:place])))
+            run = [*before, *takewhile(is_zero, order[place:])]
+            is_long = sum(_is_matrix(self._entries[name]) for name in run) >= 2
+            cut = order[place - len(before) - 1]
+            if is_long and len(before) < place and _breaks_off(self._entries[cut], partial(read, cut)):
+                return f"a download has left zeros from the middle of {cut[:200]} on"
+        self._accepted.update(run)
+        return None
 
 
 def _is_matrix(entry: Entry) -> bool:

@@ -18,7 +18,7 @@ from torch import Tensor
 from aiprod_components.errors import CheckpointError
 from aiprod_components.families.base import VIDEO_REWARD_FILES
 from aiprod_components.files.file_changes import FileSnapshot
-from aiprod_components.files.unfinished_downloads import check_download
+from aiprod_components.files.unfinished_downloads import check_torch_file
 from aiprod_components.models.pretrained import LOAD_ERRORS, first_sentence
 from aiprod_components.models.text.tokenizer_files import read_tokenizer
 from aiprod_components.values import VideoShape
@@ -151,7 +151,7 @@ def _load_network(folder: Path, *, alpha: float, vocabulary: int, device: torch.
     from transformers import Qwen2VLConfig, Qwen2VLModel
 
     file = max(folder.glob("checkpoint-*/model.pth"), key=lambda file: (len(file.parent.name), file.parent.name))
-    check_download(file)
+    check_torch_file(file)
     with FileSnapshot([file]).reading():
         saved = torch.load(file, map_location="cpu", weights_only=True)
     weights = _merge_lora(saved, alpha=alpha)

@@ -14,7 +14,7 @@ from torch import Tensor
 from aiprod_components.errors import CheckpointError, repair_hint
 from aiprod_components.files.file_changes import FileSnapshot, truncated_file_error
 from aiprod_components.files.unfinished_downloads import check_download
-from aiprod_components.models.tensor_file import read_tensor
+from aiprod_components.models.tensor_file import Entry, Gaps, read_tensor
 
 MAGIC = b"GGUF"  # the first bytes of every GGUF file
 HEADER_BYTES = 1 << 24  # bytes copied as the header; enough, since a diffusion transformer's header holds no tokenizer
@@ -25,7 +25,9 @@ def read_gguf(file: Path) -> dict[str, Tensor]:
     check_download(file)
     with FileSnapshot([file]).reading():
         try:
-            return {entry.name: _read_entry(file, entry) for entry in _list_entries(file)}
+            entries = _list_entries(file)
+            _check_gaps(file, entries)
+            return {entry.name: _read_entry(file, entry) for entry in entries}
         except (ValueError, LookupError, OSError) as error:
             raise CheckpointError(_describe_error(file, error), hint=_hint_for(file)) from error
 
@@ -46,6 +48,16 @@ def _list_entries(file: Path) -> list[Any]:
             if MAGIC.startswith(head[: len(MAGIC)]):
                 raise truncated_file_error(file, _describe_error(file, error), way_out=_hint_for(file)) from error
             raise
+
+
+def _check_gaps(file: Path, entries: list[Any]) -> None:
+    """Raise CheckpointError if a download has left zeros in the file."""
+    places = dict[str, Entry]()
+    for entry in entries:
+        begin = int(entry.data_offset)
+        places[entry.name] = Entry(dtype=entry.tensor_type.name, shape=entry.data.shape, data_offsets=(begin, begin + int(entry.n_bytes)))
+    if gap := next(filter(None, map(Gaps(file, places).find, places)), None):
+        raise truncated_file_error(file, f"{file} is not a whole GGUF file ({gap})", way_out=repair_hint(file))
 
 
 def _read_entry(file: Path, entry: Any) -> Tensor:

@@ -9,6 +9,7 @@ import torch
 from safetensors.torch import save_file
 
 from aiprod_components.architectures import make_family
+from aiprod_components.architectures.hf.weights.gguf_file import read_gguf
 from aiprod_components.errors import CheckpointError
 from aiprod_components.files.unfinished_downloads import CONTROL_FILES
 from aiprod_components.miniature import SHIPPED_WEIGHTS
@@ -45,9 +46,7 @@ def test_what_came_instead_of_the_weights_is_named(content, words, tmp_path):
 @pytest.mark.parametrize("gap", [slice(16384, None), slice(8192, 24576)], ids=["at the end", "between two segments"])
 def test_a_gap_of_zeros_is_refused_without_a_control_file(gap, matrices, tmp_path):
     save_file(matrices, file := tmp_path / "weights")
-    content = bytearray(file.read_bytes())
-    content[gap] = bytes(len(content[gap]))
-    file.write_bytes(content)
+    zero(file, gap)
     for read in (TensorFile.read_all, TensorFile.check_gaps):
         with pytest.raises(CheckpointError, match="left zeros"):
             read(TensorFile(file))
@@ -60,6 +59,44 @@ def test_a_models_own_zeros_are_read(kept, matrices, tmp_path):
     matrices |= {"2.weight": padded, **{f"{number}.weight": torch.zeros(16, 64) for number in (3, 4, 5)}}
     save_file(matrices, tmp_path / "weights")
     torch.testing.assert_close(TensorFile(tmp_path / "weights").read_all(), matrices)
+
+
+def zero(file, gap):
+    content = bytearray(file.read_bytes())
+    content[gap] = bytes(len(content[gap]))
+    file.write_bytes(content)
+
+
+@pytest.mark.parametrize("is_zip", [True, False], ids=["zip", "before torch 1.6"])
+def test_a_gap_of_zeros_in_a_pth_file_is_refused(is_zip, matrices, tmp_path):
+    torch.save(matrices, file := tmp_path / "weights.pth", _use_new_zipfile_serialization=is_zip)
+    torch.testing.assert_close(read_state_dict(file), matrices)
+    begin = file.read_bytes().index(matrices["3.weight"].numpy().tobytes())
+    zero(file, slice(begin + 1000, begin + (3000 if is_zip else 5000)))  # the old format has no checksums, only sizes between tensors
+    with pytest.raises(CheckpointError, match="not a whole file"):
+        read_state_dict(file)
+
+
+def test_a_pth_file_that_was_saved_without_checksums_is_read(matrices, tmp_path, monkeypatch):
+    monkeypatch.setattr("torch.utils.serialization.config.save.compute_crc32", False)
+    torch.save(matrices, tmp_path / "weights.pth")
+    torch.testing.assert_close(read_state_dict(tmp_path / "weights.pth"), matrices)
+
+
+@pytest.mark.parametrize("kind", ["F32", "Q8_0"])
+def test_a_gap_of_zeros_in_a_gguf_file_is_refused(kind, matrices, tmp_path):
+    gguf = pytest.importorskip("gguf")
+    writer = gguf.GGUFWriter(file := tmp_path / "weights.gguf", "wan")
+    for name, matrix in (matrices | {"1.weight": torch.zeros(16, 64), "2.weight": torch.zeros(16, 64)}).items():
+        writer.add_tensor(name, gguf.quantize(matrix.numpy(), gguf.GGMLQuantizationType[kind]), raw_dtype=gguf.GGMLQuantizationType[kind])
+    writer.write_header_to_file()
+    writer.write_kv_data_to_file()
+    writer.write_tensors_to_file()
+    writer.close()
+    assert read_gguf(file).keys() == matrices.keys()  # with the model's own zeros
+    zero(file, slice(gguf.GGUFReader(file).tensors[4].data_offset + 700, None))
+    with pytest.raises(CheckpointError, match=r"left zeros from the middle of 4\.weight"):
+        read_gguf(file)
 
 
 def test_a_config_of_the_audio_without_its_weights_is_refused(tmp_path):
