@@ -16,7 +16,7 @@ from aiprod_components.models.tile_choice import WORKSPACE
 from aiprod_components.stage_table import SAMPLING_STAGES, VAE_STAGES
 from deployments.scheduling.policy import MIN_UNFAIR_SECONDS
 
-# Jobs in flight per GPU. Only one of them computes, but with fewer waiting, Serve's random routing leaves GPUs idle.
+# Jobs in flight per GPU. One of them computes; the others wait, or are in another stage, so that the GPU has its next step at hand.
 JOBS_PER_GPU = 3
 
 
