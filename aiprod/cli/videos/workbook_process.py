@@ -8,6 +8,7 @@ import json
 import re
 import resource
 import sys
+import zlib
 from contextlib import suppress
 from pathlib import Path
 from zipfile import BadZipFile, ZipFile, is_zipfile
@@ -17,9 +18,14 @@ from python_calamine import CalamineError, CalamineSheet, CalamineWorkbook, Shee
 # Exit codes. With UNREADABLE, the output says what is wrong with the file.
 UNREADABLE = 3  # the file is not a readable workbook
 TOO_LARGE = 4  # it exceeds the memory limit
+FORMULA_ERROR = 5  # a cell has an error that calamine does not know; the output has the cell and the error
 # Matches the XML of a cell with a formula but no computed value, as openpyxl and pandas save it.
 # Cells of type "str" are excluded: Excel saves that type for a formula whose computed value is empty.
 FORMULA_WITHOUT_VALUE = re.compile(rb'<c (?![^>]*t="str")[^>]*><f\b[^>]*>[^<]*</f>(<v ?/>|<v></v>|</c>)')
+# Matches the XML of a cell with an error of Excel's newer formulas, and captures the cell's name and the error.
+NEWER_ERROR = re.compile(
+    rb'<c r="(\w+)"[^>]*t="e"[^>]*>(?:<f\b[^>]*>(?:[^<]*</f>)?)?<v>(#(?!DIV/0!|N/A|NAME\?|NULL!|NUM!|REF!|VALUE!)[^<]{1,30})</v>'
+)
 CHUNK_BYTES = 1 << 20  # how much of a sheet's XML is read at a time
 MAX_EXACT_INTEGER = 2**53 - 1  # above it, several integers share one float
 
@@ -35,8 +41,12 @@ def main(path: str, memory_bytes: str) -> int:
             tables = (each for each in book.sheets_metadata if each.typ == SheetTypeEnum.WorkSheet)
             visible = (each.name for each in tables if each.visible == SheetVisibleEnum.Visible)
             sheets = {name: _filled_rows(book.get_sheet_by_name(name)) for name in visible}
-        sys.stdout.write(json.dumps([sheets, _lacks_values(path)]))
+        sys.stdout.write(json.dumps([sheets, _search_sheets(path, FORMULA_WITHOUT_VALUE) is not None]))
     except (CalamineError, OSError, BadZipFile) as error:
+        with suppress(OSError, BadZipFile, zlib.error):
+            if found := _search_sheets(path, NEWER_ERROR):
+                json.dump([part.decode(errors="replace") for part in found.groups()], sys.stdout)
+                return FORMULA_ERROR
         json.dump(str(error), sys.stdout)
         return UNREADABLE
     except BaseException as error:
@@ -66,19 +76,19 @@ def _as_text(cell: object) -> str:
     return str(int(cell) if isinstance(cell, float) and cell.is_integer() else cell).strip()
 
 
-def _lacks_values(path: str) -> bool:
-    """Return whether an .xlsx file has a formula that was never calculated. calamine cannot tell one from an empty cell."""
+def _search_sheets(path: str, pattern: re.Pattern[bytes]) -> re.Match[bytes] | None:
+    """Return the first match in the XML of an .xlsx file's sheets, for what calamine does not report."""
     if not is_zipfile(path):
-        return False
+        return None
     with ZipFile(path) as archive:
         for name in (name for name in archive.namelist() if name.startswith("xl/worksheets/")):
             with archive.open(name) as sheet:
                 last = b""
                 while chunk := sheet.read(CHUNK_BYTES):
-                    if FORMULA_WITHOUT_VALUE.search(last + chunk):
-                        return True
+                    if found := pattern.search(last + chunk):
+                        return found
                     last = chunk
-    return False
+    return None
 
 
 if __name__ == "__main__":

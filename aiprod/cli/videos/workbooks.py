@@ -24,6 +24,9 @@ def read_workbook(path: Path, say: Callable[[str], object]) -> dict[str, Sheet]:
     if child.returncode == workbook_process.UNREADABLE:
         message = f"{path} cannot be read as a workbook ({json.loads(child.stdout)}); save it again as .xlsx, or as CSV"
         raise InvalidRequestError(message, field="file")
+    if child.returncode == workbook_process.FORMULA_ERROR:
+        cell, error = json.loads(child.stdout)
+        raise InvalidRequestError(f"{path}: cell {cell} has the formula error {error}; correct or clear that cell", field="file")
     if child.returncode == workbook_process.TOO_LARGE or child.returncode < 0:  # calamine aborts when memory runs out
         problem = f"is damaged, or has a cell so far from the others that it needs over {memory // 10**6} MB"
         raise InvalidRequestError(f"{path} {problem}; copy the rows into a new workbook, or save them as CSV", field="file")

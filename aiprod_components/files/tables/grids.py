@@ -13,8 +13,11 @@ from aiprod_components.files.text_files import same_name
 
 Sheet = list[tuple[int, dict[int, str]]]  # non-empty rows as (row number, cells by column), counted from 1
 
+COMMENT = re.compile(r"\s*(#+|//)(\s|$)")
 # Lines that hold no data: comments, a Markdown fence or rule, and Excel's `sep=` line.
-NON_DATA_LINE = re.compile(r"""\s*((#+|//)(\s|$)|```|"?sep=."?\W*$|\|[-:| ]+$)""", re.IGNORECASE)
+NON_DATA_LINE = re.compile(rf"""{COMMENT.pattern}|\s*(```|"?sep=."?\W*$|\|[-:| ]+$)""", re.IGNORECASE)
+# The error of a row that begins like a comment, but fills the required column.
+MAY_BE_COMMENT = "begins with # or //, so it may be a comment; if it is one, delete it, or else put its first cell in quotes in a CSV file"
 ROW_NAME = re.compile(r'"\d+"')  # a row number as R writes it before each row, without a header cell for it
 QUOTED_CELL = re.compile(r'\s*"([^"]|"")*+"\s*(,|$)')  # a line that begins with a whole cell in quotes
 SEPARATORS = ",;\t|"
@@ -27,7 +30,7 @@ def read_csv(lines: Sequence[str], path: str | Path, columns: Columns) -> Table:
     """Read CSV with any of the `SEPARATORS`. Raises InvalidRequestError if it has no header, or has data rows above the header."""
     # `names` are the cells of the header line. `titles` are the lines above it, by line number.
     header_index, separator, names = _find_csv_header(lines, path, columns)
-    records = list(_csv_records(lines, header_index, separator, names))
+    records = list(_csv_records(lines, header_index, separator, names, columns))
     titles = {
         number: line
         for number, line in enumerate(lines[:header_index], 1)
@@ -49,12 +52,13 @@ def read_sheet(rows: Sheet, path: str | Path, columns: Columns) -> Table:
     if header_index is None:
         return Table([])
     line, names = rows[header_index]
+    needed = find_column(names.values(), columns[0])
     records: list[Record] = []
     for number, cells in rows[header_index + 1 :]:
-        if cells == names or _is_non_data_row(cells.values()):  # a repeated header, or a comment
-            continue
         fields = _name_cells((names.get(column, ""), cell) for column, cell in cells.items())
-        if fields:
+        if needed in fields and COMMENT.match(next(iter(cells.values()))):
+            records.append(Record(number, {}, MAY_BE_COMMENT))
+        elif fields and cells != names and not _is_non_data_row(cells.values()):  # no repeated header, and no comment
             records.append(Record(number, fields))
     titles = {number: cells for (number, _), cells in zip(rows[:header_index], head, strict=False) if not _is_non_data_row(cells)}
     _check_titles(titles, line, head[header_index], records, needed=columns[0], path=path)
@@ -139,12 +143,16 @@ def _name_cells(pairs: Iterable[tuple[str, str]]) -> dict[str, Any]:
     return {name: cells if len(cells) > 1 else cells[0] for name, cells in named.items()}
 
 
-def _csv_records(lines: Sequence[str], at: int, separator: str, names: Sequence[str]) -> Iterator[Record]:
+def _csv_records(lines: Sequence[str], at: int, separator: str, names: Sequence[str], columns: Columns) -> Iterator[Record]:
     """Yield the records below the header, whose index is `at`."""
     named = len(names) - next(number for number, name in enumerate(reversed(names)) if name)
+    needed = find_column(names, columns[0]) if columns else None
     swallowed = 0  # an open quote has reached this line, as would any other that is open above it
     while (at := at + 1) < len(lines):
         if NON_DATA_LINE.match(lines[at]):
+            parts = split_line(lines[at], separator) or lines[at].split(separator)
+            if COMMENT.match(lines[at]) and needed in _name_cells(zip(names, parts, strict=False)):
+                yield Record(at + 1, {}, MAY_BE_COMMENT)
             continue
         line = at + 1
         cells, taken = _cells(lines, range(at, line if line < swallowed else len(lines)), separator)

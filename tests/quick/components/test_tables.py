@@ -24,7 +24,7 @@ DRESSES = {
     "details of an export": f"File,clips.csv\nExported;today\n\n{CSV}",
     "names of groups": f"source,words\n{CSV}",
     "sep=": "sep=;\nvideo;caption\na.mp4;a café, at night\n#2.mp4;it’s red\n",
-    "comments": '# video, caption, and "more\n' + CSV.replace("\n#2", '\n// it"s later\n#2') + "# the end\n",
+    "comments": '# video, caption, and "more\n// it"s mine\n' + CSV,
     "a fence": f"```csv\n{CSV}```\n",
     "Markdown": "| video | caption |\n|---|:--|\n| a.mp4 | a café, at night |\n| #2.mp4 | it’s red |\n",
     "two files joined": CSV.replace("\n#2", "\nvideo,caption\n#2"),
@@ -165,3 +165,16 @@ def test_any_file_gives_records_or_a_refusal(pieces, columns, tmp_path):
     except InvalidRequestError:
         return
     assert all(isinstance(record.fields, dict) and record.line > 0 for record in records)
+
+
+@pytest.mark.parametrize("row", ["# 1 fan,7", "# 1 fan", '// a 5" nail,7'])
+def test_a_row_that_may_be_a_comment_is_not_skipped_silently(row, tmp_path):
+    (tmp_path / "table").write_text(f'prompt,seed\n{row}\n"# 2 fan",8\n')
+    unclear, quoted = read_table(tmp_path / "table", columns=[("prompt",)]).records
+    assert unclear.line == 2 and "comment" in unclear.error and "quotes" in unclear.error
+    assert (quoted.fields, quoted.error) == ({"prompt": "# 2 fan", "seed": "8"}, "")
+
+
+def test_a_comment_that_leaves_the_needed_column_empty_is_skipped(tmp_path):
+    (tmp_path / "table").write_text("id,prompt\n# summer\n1,a ball\n")
+    assert read_records(tmp_path / "table", columns=[("prompt",)]) == [(3, {"id": "1", "prompt": "a ball"})]

@@ -227,3 +227,15 @@ def test_a_broken_library_is_not_blamed_on_the_workbook(tmp_path, monkeypatch):
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))
     with pytest.raises(DecoderError, match="ImportError"):
         read_workbook(write_xlsb(tmp_path / "a.xlsb", {"Shots": SHOTS}), pytest.fail)
+
+
+def test_a_prompt_that_may_be_a_comment_fails_its_row(tmp_path):
+    (row,) = read_rows(write_xlsx(tmp_path / "a.xlsx", {"Shots": {(0, 0): "prompt", (1, 0): "# 1 fan"}}), VideoSettings())
+    assert "comment" in row.error
+
+
+@pytest.mark.parametrize("error", ["#SPILL!", "#CALC!"])
+def test_a_formulas_error_that_stops_the_reader_is_named_with_its_cell(error, tmp_path):
+    sheet = f'<worksheet><sheetData><row r="7"><c r="B7" t="e"><f>A1:A2</f><v>{error}</v></c></row></sheetData></worksheet>'
+    with pytest.raises(InvalidRequestError, match=f"cell B7 has the formula error {error}; correct or clear"):
+        rows_of(write_xlsx(tmp_path / "a.xlsx", {"Shots": SHOTS}, {"xl/worksheets/Shots.xml": sheet}))
