@@ -11,21 +11,25 @@ EMBEDDING_BYTES_PER_TOKEN = 256 * FLOAT32_BYTES  # bytes per token of a prompt e
 PIXELS_PER_MP4_BYTE = 50  # typical compression of an mp4
 # Measured with the miniature model on one CPU core: a token takes 0.17 ms in the denoiser, 0.7 ms in the VAE, and 0.03
 # ms in the upsampler.
-VAE_TOKEN_COST, UPSAMPLER_TOKEN_COST = 4.0, 0.2
+VAE_TOKEN_COST = 4.0
+UPSAMPLER_TOKEN_COST = 0.2
 TINY_DECODER_TOKEN_COST = 0.1  # computed for an H100 and Wan 2.2 5B
 AUDIO_TOKEN_COST = 4.0
 FLOW_TOKEN_COST = 6.0
 FLOW_BYTES_PER_VALUE = 2  # bytes per value of the optical flow that stages exchange
 # The sampler steps, and the pixels per token (frames x height x width), that are assumed for a model on another
 # server, which does not report its cost. Most local models have these values.
-TYPICAL_SAMPLER_STEPS, TYPICAL_PIXELS_PER_TOKEN = 40, 4 * 16 * 16
+TYPICAL_SAMPLER_STEPS = 40
+TYPICAL_PIXELS_PER_TOKEN = 4 * 16 * 16
 AUDIO_LATENT_BYTES = 128 * FLOAT32_BYTES  # bytes per audio latent
 WAVEFORM_BYTES_PER_SECOND = 2 * 48_000 * FLOAT32_BYTES  # max bytes per second of a waveform: stereo at 48 kHz
 SCORING_NOISE_LEVELS = (0.7, 0.8)  # noise levels at which a draft is scored; each takes one forward pass
 AUDIO_FILE_BYTES_PER_SECOND = {"m4a": 24_000, "wav": 2 * 48_000 * 2}  # bytes per second of an encoded audio file
 # Upper limits for the bytes and tokens of an enhanced prompt, whose length is unknown at planning time, and for the
 # bytes of the instruction that the prompt enhancer reads first.
-MAX_ENHANCED_BYTES, MAX_ENHANCED_TOKENS, MAX_INSTRUCTION_BYTES = 4000, 512, 2500
+MAX_ENHANCED_BYTES = 4000
+MAX_ENHANCED_TOKENS = 512
+MAX_INSTRUCTION_BYTES = 2500
 
 
 def latent_work(grid: LatentGrid, video: VideoShape, *, network_calls: int = 1) -> Work:

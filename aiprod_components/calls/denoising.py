@@ -41,8 +41,8 @@ class Denoise(Call["Latents"]):
 
     def passes_in(self, steps: int) -> int:
         """Estimate the number of forward passes in the call's first `steps`."""
-        exact = replace(self.sampling, skips=None).network_calls
-        return round(exact * steps / self.steps) - self.skipped_in(steps)
+        passes_without_skipping = replace(self.sampling, skips=None).network_calls
+        return round(passes_without_skipping * steps / self.steps) - self.skipped_in(steps)
 
     def work(self, grid: LatentGrid) -> Work:
         return _sampling_work(grid, self.video, sampling=self.sampling, guides=self.guides)

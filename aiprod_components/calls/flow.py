@@ -30,8 +30,10 @@ class EstimateFlow(Call["OpticalFlow"]):
         # The result has a flow for each pair of consecutive frames. A pixel has 2 values (x and y), or 5 with
         # `both_ways`: forward flow, backward flow and an occlusion flag. Each direction takes one pass of the
         # network.
-        numbers = (5 if self.both_ways else 2) * (self.video.num_frames - 1) * self.video.height * self.video.width
-        return Work(2 if self.both_ways else 1, grid.tokens_of(self.video), numbers * FLOW_BYTES_PER_VALUE)
+        values_per_pixel = 5 if self.both_ways else 2
+        values = values_per_pixel * (self.video.num_frames - 1) * self.video.height * self.video.width
+        network_calls = 2 if self.both_ways else 1
+        return Work(network_calls, grid.tokens_of(self.video), values * FLOW_BYTES_PER_VALUE)
 
 
 @dataclass(frozen=True)

@@ -36,8 +36,10 @@ class PartialGuidance:
         steps: list[StepGuidance] = []
         for step, level in enumerate(levels):
             is_inside = low - LEVEL_ROUNDING <= level <= high + LEVEL_ROUNDING
-            has_difference = step not in (0, high_steps) and steps[-1] != "none"
-            if not is_inside or scales[step >= high_steps] <= 1:
+            is_transformers_first_step = step in (0, high_steps)
+            has_difference = not is_transformers_first_step and steps[-1] != "none"
+            scale = scales[0] if step < high_steps else scales[1]
+            if not is_inside or scale <= 1:
                 steps.append("none")
             elif has_difference and step >= first_reused:
                 steps.append("reused")

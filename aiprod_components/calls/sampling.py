@@ -116,7 +116,7 @@ class Sampling:
         if (skips := self.skips) is None:
             return 0
         passes = [set(self.passes_at(sigma)) for sigma in self.sigmas[:steps]]
-        return sum(skips.has(step, kind) for step in range(1, steps) for kind in passes[step] & passes[step - 1])
+        return sum(skips.is_skipped(step, kind) for step in range(1, steps) for kind in passes[step] & passes[step - 1])
 
 
 @dataclass(frozen=True)

@@ -20,13 +20,13 @@ class Skips:
     unconditional: tuple[int, ...] = ()
     is_measured: bool = False
 
-    def has(self, step: int, kind: str) -> bool:
+    def is_skipped(self, step: int, kind: str) -> bool:
         """Return whether the pass of this `kind` is skipped in this step."""
         return step in (self.unconditional if kind == "unconditional" else self.conditional)
 
-    def remembers(self, step: int, kind: str) -> bool:
+    def stores_residual(self, step: int, kind: str) -> bool:
         """Return whether this pass must store its residual for the next step."""
-        return self.is_measured or self.has(step + 1, kind)
+        return self.is_measured or self.is_skipped(step + 1, kind)
 
     def count(self, steps: range) -> int:
         """Count the conditional and unconditional passes that are skipped in these steps."""

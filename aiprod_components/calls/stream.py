@@ -21,7 +21,8 @@ class StreamPart:
     @property
     def added(self) -> bytes:
         """The bytes to append to the stream. Only the first part includes the header."""
-        return self.data[self.header_bytes if self.number else 0 :]
+        start = self.header_bytes if self.number else 0
+        return self.data[start:]
 
 
 @dataclass(frozen=True)

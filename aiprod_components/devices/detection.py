@@ -26,8 +26,8 @@ def chosen_device() -> torch.device | None:
     """Return the device that AIPROD_DEVICE names, or None if it is not set. Raises ConfigError for an unknown device."""
     if not (name := os.environ.get(DEVICE_VARIABLE)):
         return None
-    built = torch.accelerator.current_accelerator()
-    known = ["cpu", *([] if built is None else [built.type])]
+    accelerator = torch.accelerator.current_accelerator()  # the kind of GPU that torch is built for
+    known = ["cpu"] if accelerator is None else ["cpu", accelerator.type]
     if name not in known:
         raise ConfigError(
             f"{DEVICE_VARIABLE} is {name!r}, and torch {torch.__version__} has {' and '.join(known)}; set one that it has, or none"
@@ -45,8 +45,8 @@ def usable_gpu() -> torch.device:
         # Counting the GPUs is not enough: this build of torch may have no kernels for them.
         torch.ones(1, device=device).add(1).item()
     except (RuntimeError, torch.cuda.DeferredCudaCallError) as error:
-        said = str(error).strip().partition("\n")[0].partition(". ")[0]
-        raise ConfigError(f"torch {torch.__version__} cannot compute on {device.type} ({said}); {_way_out(device)}") from error
+        reason = str(error).strip().partition("\n")[0].partition(". ")[0]
+        raise ConfigError(f"torch {torch.__version__} cannot compute on {device.type} ({reason}); {_way_out(device)}") from error
     return device
 
 
@@ -102,8 +102,8 @@ def _way_out(device: torch.device) -> str:
     # Kernels also run on later GPUs of the same major version.
     if not any(re.fullmatch(rf"sm_{major}[0-{minor}][a-z]?", each) for each in built):
         gpu = f"{torch.cuda.get_device_name()} is sm_{major}{minor}"
-        return f"it has kernels for {', '.join(built)}, and {gpu}; install a build of torch for this card ({TORCH_BUILDS_URL})"
-    return "see with nvidia-smi whether another process has filled or locked the card"
+        return f"it has kernels for {', '.join(built)}, and {gpu}; install a build of torch for this GPU ({TORCH_BUILDS_URL})"
+    return "see with nvidia-smi whether another process has filled or locked the GPU"
 
 
 def expand_segments() -> None:

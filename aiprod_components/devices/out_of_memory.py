@@ -40,9 +40,11 @@ def has_allocator_refused(error: BaseException | None) -> bool:
     return _matches_error_or_cause(ALLOCATOR_PATTERN, error)
 
 
-def _matches_error_or_cause(words: re.Pattern[str], error: BaseException | None) -> bool:
+def _matches_error_or_cause(pattern: re.Pattern[str], error: BaseException | None) -> bool:
     while error is not None:
-        if isinstance(error, torch.OutOfMemoryError) or (isinstance(error, RuntimeError) and words.search(str(error))):
+        if isinstance(error, torch.OutOfMemoryError):
+            return True
+        if isinstance(error, RuntimeError) and pattern.search(str(error)):
             return True
         error = error.__cause__
     return False

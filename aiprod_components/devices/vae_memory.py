@@ -12,8 +12,7 @@ from aiprod_components.devices.cores import memory_limits
 
 CUDA_CONTEXT_GB = 0.5  # GPU memory of each process's CUDA context
 ALLOCATOR_OVERHEAD = 1.05  # bytes that the allocator reserves for each byte in use
-# Bytes; a process of several stages that has less than this beside its weights must offload stages for any large
-# video.
+# If the weights of a process's stages leave less GPU memory than this, any large video needs some stages offloaded.
 MIN_BUDGET_BYTES = 2e9
 CHANNEL_BYTES = 12 * 2**20  # GPU memory of NCCL's buffers for one channel to another rank
 
@@ -53,9 +52,11 @@ def budget_in_shared_process(memory: float, *, weights: float, own: float) -> Me
 
     `memory` is the GPU's total, `weights` the size of all stages' weights, and `own` the size of this stage's, all in bytes.
     """
-    beside = budget_in_pool(memory, weights=weights)
-    alone = budget_in_pool(memory, weights=own)
-    return alone if beside.limit < MIN_BUDGET_BYTES else MemoryBudget(beside.limit, alone.limit)
+    all_resident = budget_in_pool(memory, weights=weights)
+    others_offloaded = budget_in_pool(memory, weights=own)
+    if all_resident.limit < MIN_BUDGET_BYTES:
+        return others_offloaded
+    return MemoryBudget(planned=all_resident.limit, limit=others_offloaded.limit)
 
 
 def total_bytes() -> float:

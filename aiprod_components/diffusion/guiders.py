@@ -37,64 +37,64 @@ def combine(guidance: Guidance, denoised: Mapping[Pass, Tensor], *, momentum: Te
     conditional = denoised["conditional"]
     if len(denoised) == 1:
         return Guided(conditional, momentum)
-    counted = None if free is None else free.to(conditional.dtype).expand_as(conditional)
+    mask = None if free is None else free.to(conditional.dtype).expand_as(conditional)
     result = conditional
     if "unconditional" in denoised:
         difference = conditional - denoised["unconditional"]
         if guidance.projection is not None:
             # Add the earlier steps' guidance. With a negative factor, this dampens what all steps have in common.
             momentum = difference if momentum is None else difference + guidance.projection.momentum * momentum
-            difference = bounded(momentum, guidance.projection, counted=counted)
-            difference = projected(difference, conditional, parallel=guidance.projection.parallel, counted=counted)
+            difference = limit_rms(momentum, guidance.projection, mask=mask)
+            difference = scale_parallel_part(difference, conditional, parallel=guidance.projection.parallel, mask=mask)
         result = result + (guidance.scale - 1) * difference
     if "perturbed" in denoised:
         result = result + guidance.stg_scale * (conditional - denoised["perturbed"])
     if "isolated" in denoised:
         result = result + (guidance.modality_scale - 1) * (conditional - denoised["isolated"])
-    return Guided(rescaled(result, like=conditional, rescale=guidance.rescale, counted=counted), momentum)
+    return Guided(rescale_to_std(result, like=conditional, rescale=guidance.rescale, mask=mask), momentum)
 
 
-def bounded(
-    difference: Float[Tensor, "B *shape"], projection: Projection, *, counted: Float[Tensor, "B *shape"] | None
+def limit_rms(
+    difference: Float[Tensor, "B *shape"], projection: Projection, *, mask: Float[Tensor, "B *shape"] | None
 ) -> Float[Tensor, "B *shape"]:
-    """Scale each sample down so that its RMS is at most `projection.threshold` (0: no limit). `counted` masks the positions."""
+    """Scale each sample down so that its RMS is at most `projection.threshold` (0: no limit). `mask` selects the positions."""
     if projection.threshold == 0:
         return difference
-    size = _mean(difference.square(), counted).sqrt()
+    size = _mean(difference.square(), mask).sqrt()
     return difference * torch.where(size > projection.threshold, projection.threshold / size, 1.0)
 
 
-def projected(
-    difference: Float[Tensor, "B *shape"], along: Float[Tensor, "B *shape"], *, parallel: float, counted: Float[Tensor, "B *shape"] | None
+def scale_parallel_part(
+    difference: Float[Tensor, "B *shape"], along: Float[Tensor, "B *shape"], *, parallel: float, mask: Float[Tensor, "B *shape"] | None
 ) -> Float[Tensor, "B *shape"]:
     """Scale the component of `difference` along `along` by `parallel`. That component causes oversaturation (Sadat et al. 2024)."""
-    length = _mean(along.square(), counted)
-    coefficient = torch.where(length > 0, _mean(difference * along, counted) / length, 0.0)
+    length = _mean(along.square(), mask)
+    coefficient = torch.where(length > 0, _mean(difference * along, mask) / length, 0.0)
     return difference + (parallel - 1) * coefficient * along
 
 
-def rescaled(
-    result: Float[Tensor, "B *shape"], *, like: Float[Tensor, "B *shape"], rescale: float, counted: Float[Tensor, "B *shape"] | None
+def rescale_to_std(
+    result: Float[Tensor, "B *shape"], *, like: Float[Tensor, "B *shape"], rescale: float, mask: Float[Tensor, "B *shape"] | None
 ) -> Float[Tensor, "B *shape"]:
     """Bring each sample's standard deviation back to that of `like`, completely at rescale 1 (Lin et al. 2023, section 3.4)."""
     if rescale == 0:
         return result
-    wanted = _deviation(like, counted)
-    found = _deviation(result, counted)
+    wanted = _deviation(like, mask)
+    found = _deviation(result, mask)
     ratio = torch.where(found > 0, wanted / found, 1.0)
     return rescale * (result * ratio) + (1 - rescale) * result
 
 
-def _deviation(x: Float[Tensor, "B *shape"], counted: Float[Tensor, "B *shape"] | None) -> Float[Tensor, "B *ones"]:
+def _deviation(x: Float[Tensor, "B *shape"], mask: Float[Tensor, "B *shape"] | None) -> Float[Tensor, "B *ones"]:
     """Return each sample's standard deviation. Only ratios are used, so Bessel's correction does not matter."""
-    if counted is None:
+    if mask is None:
         return x.std(dim=tuple(range(1, x.ndim)), keepdim=True)
-    return _mean((x - _mean(x, counted)).square(), counted).sqrt()
+    return _mean((x - _mean(x, mask)).square(), mask).sqrt()
 
 
-def _mean(x: Float[Tensor, "B *shape"], counted: Float[Tensor, "B *shape"] | None) -> Float[Tensor, "B *ones"]:
-    """Return each sample's mean over the positions in `counted` (None: all), or 0 when there are none."""
+def _mean(x: Float[Tensor, "B *shape"], mask: Float[Tensor, "B *shape"] | None) -> Float[Tensor, "B *ones"]:
+    """Return each sample's mean over the positions in `mask` (None: all), or 0 when there are none."""
     within_sample = tuple(range(1, x.ndim))
-    if counted is None:
+    if mask is None:
         return x.mean(dim=within_sample, keepdim=True)
-    return (x * counted).sum(dim=within_sample, keepdim=True) / counted.sum(dim=within_sample, keepdim=True).clamp(min=1)
+    return (x * mask).sum(dim=within_sample, keepdim=True) / mask.sum(dim=within_sample, keepdim=True).clamp(min=1)

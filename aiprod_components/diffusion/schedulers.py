@@ -56,7 +56,8 @@ def stretched_flow(num_inference_steps: int, *, shift: float, last: float = 0.1)
     with np.errstate(all="ignore"):
         one_minus_sigma = 1 - math.exp(shift) / (math.exp(shift) + (1 / times.astype(np.float32) - 1) ** 1.0)
     if not np.all(np.diff(one_minus_sigma) > 0):
-        one_minus_sigma = (odds := 1 / times - 1) / (1 + odds * math.exp(-shift))
+        odds = 1 / times - 1
+        one_minus_sigma = odds / (1 + odds * math.exp(-shift))
     stretched = 1 - one_minus_sigma / (one_minus_sigma[-1] / (1 - last))
     return (*(float(sigma) for sigma in stretched), 0.0)
 

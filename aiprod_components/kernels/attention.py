@@ -34,17 +34,17 @@ Attend = Callable[[Tensor, Tensor, Tensor], Tensor]  # takes queries, keys and v
 @cache
 def backend_for(device: torch.device, dtype: torch.dtype, head_width: int = PROBE_SHAPE[-1]) -> str:
     """Return the fastest backend for this device, dtype and head width: PyTorch's `matmul` or `sdpa`, or one of `PACKAGES`."""
-    own, *others = _backends_of(device)
+    native, *others = _backends_of(device)
     packages = {name: partial(attend_with, name) for name in others}
-    fitting = {name: attend for name, attend in packages.items() if attends(attend, device, dtype=dtype, head_width=head_width)}
-    return fastest({own: _own_attention, **fitting}, device, dtype=dtype)
+    fitting = {name: attend for name, attend in packages.items() if backend_works(attend, device, dtype=dtype, head_width=head_width)}
+    return fastest({native: _native_attention, **fitting}, device, dtype=dtype)
 
 
 def named_backend(option: str, device: torch.device, *, dtype: torch.dtype, head_width: int) -> str:
     """Return the backend that the config option `attention` names. Raises ConfigError if it does not work on the device."""
     if option == NATIVE:
         return _backends_of(device)[0]
-    if not attends(partial(attend_with, option), device, dtype=dtype, head_width=head_width):
+    if not backend_works(partial(attend_with, option), device, dtype=dtype, head_width=head_width):
         raise unusable_backend(option, device)
     return option
 
@@ -65,7 +65,7 @@ def unusable_backend(option: str, device: torch.device) -> ConfigError:
 def fastest(backends: Mapping[str, Attend], device: torch.device, *, dtype: torch.dtype) -> str:
     """Time the backends that work, and return the first unless a later one is clearly faster. The first must work everywhere."""
     best, *others = backends
-    if not (working := [name for name in others if attends(backends[name], device, dtype=dtype)]):
+    if not (working := [name for name in others if backend_works(backends[name], device, dtype=dtype)]):
         return best
     seconds = time_backends({name: backends[name] for name in (best, *working)}, device, dtype=dtype)
     for name in working:
@@ -88,7 +88,7 @@ def time_backends(backends: Mapping[str, Attend], device: torch.device, *, dtype
     return {name: min(each[name] for each in rounds) for name in backends}
 
 
-def attends(attend: Attend, device: torch.device, *, dtype: torch.dtype, head_width: int = PROBE_SHAPE[-1]) -> bool:
+def backend_works(attend: Attend, device: torch.device, *, dtype: torch.dtype, head_width: int = PROBE_SHAPE[-1]) -> bool:
     """Try a backend on a few tokens: a package that is installed may lack kernels for this GPU, dtype or version of CUDA."""
     q, k, v = torch.randn(3, *PROBE_SHAPE[:-1], head_width, generator=torch.Generator().manual_seed(0)).to(device, dtype)
     try:
@@ -97,7 +97,7 @@ def attends(attend: Attend, device: torch.device, *, dtype: torch.dtype, head_wi
     # Packages and their compilers raise whatever they like. For a package that is missing, diffusers calls None.
     except Exception:  # noqa: BLE001
         return False
-    return torch.allclose(attended, _own_attention(q, k, v), rtol=0.05, atol=0.05)
+    return torch.allclose(attended, _native_attention(q, k, v), rtol=0.05, atol=0.05)
 
 
 def attention(
@@ -127,7 +127,7 @@ def attention(
     return rearrange(attended, "b n s d -> b s n d")
 
 
-def _own_attention(q: Tensor, k: Tensor, v: Tensor) -> Tensor:
+def _native_attention(q: Tensor, k: Tensor, v: Tensor) -> Tensor:
     q, k, v = (rearrange(part, "b s n d -> b n s d") for part in (q, k, v))
     return rearrange(_fused_attention(q, k, v, seen=None), "b n s d -> b s n d")
 

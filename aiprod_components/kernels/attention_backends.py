@@ -21,7 +21,8 @@ class Backend:
     lossy: bool = False  # whether it quantizes its inputs; `auto` never chooses such a backend
 
 
-NATIVE, FLASH4 = "native", "flash4"
+NATIVE = "native"
+FLASH4 = "flash4"
 # Among backends that are about equally fast, `auto` takes the first.
 ATTENTIONS = {
     NATIVE: Backend("native", "torch", "torch", float32=True),

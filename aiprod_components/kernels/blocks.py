@@ -5,7 +5,7 @@ gate, shift or scale has the shape batch x groups x width. A group is a run of c
 level, and all groups are equally long.
 
 The `_*_trial` functions build the inputs on which each Triton kernel is checked against its PyTorch form (see
-`fused.py`). Each returns the arguments of the function that it is named after; `noise(*shape)` returns a random
+`fused.py`). Each returns the arguments of one of the fused functions below them; `noise(*shape)` returns a random
 tensor.
 """
 

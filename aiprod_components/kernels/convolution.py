@@ -18,7 +18,8 @@ class Conv3d(nn.Conv3d):
     """
 
     def forward(self, input: Tensor) -> Tensor:
-        is_plain = not (torch.is_grad_enabled() or torch.is_autocast_enabled("cpu") or torch.compiler.is_compiling())
-        if is_plain and input.device.type in ONEDNN_DEVICE_TYPES and input.dtype == torch.float32 and not isinstance(self.padding, str):
+        is_eager_inference = not (torch.is_grad_enabled() or torch.is_autocast_enabled("cpu") or torch.compiler.is_compiling())
+        is_fp32_on_cpu = input.device.type in ONEDNN_DEVICE_TYPES and input.dtype == torch.float32
+        if is_eager_inference and is_fp32_on_cpu and not isinstance(self.padding, str):
             return torch.mkldnn_convolution(input, self.weight, self.bias, self.padding, self.stride, self.dilation, self.groups)
         return super().forward(input)

@@ -91,7 +91,7 @@ class Kernel(Generic[P, R]):
         """Try the kernel beside its plain form, and return what is wrong with it."""
         try:
             if _is_too_old(device):
-                return f"Triton needs a card of compute capability {MIN_COMPUTE_CAPABILITY}.0 or later"
+                return f"Triton needs a GPU of compute capability {MIN_COMPUTE_CAPABILITY}.0 or later"
             made = self._results(self.triton, device, dtype)
         except Exception as error:  # a compiler that fails raises whatever it likes
             if is_out_of_memory(error):

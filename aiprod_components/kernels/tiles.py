@@ -28,7 +28,7 @@ def _gathering_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
     return x, members, torch.tensor(TRIAL_SIZES, device=x.device)
 
 
-def _ungathering_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
+def _add_coarse_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
     exact = noise(tokens, KEYS * len(TRIAL_SIZES), 3, HEAD_WIDTH)
     slots = 5 * torch.arange(sum(TRIAL_SIZES), device=exact.device) % exact.shape[1]
     return exact, noise(tokens, 3, len(TRIAL_SIZES), HEAD_WIDTH), noise(tokens, len(slots), 3, HEAD_WIDTH), slots
@@ -45,7 +45,7 @@ def gather_tiles(x: Heads, members: Int[Tensor, " P"], sizes: Int[Tensor, " M"])
     return tiles.flatten(1, 2), tiles.sum(dim=2, dtype=torch.float32).transpose(1, 2) / sizes[:, None]
 
 
-@fused("triton_tiles", _ungathering_trial)
+@fused("triton_tiles", _add_coarse_trial)
 def add_coarse(exact: Tiled, coarse: TileMeans, gate: Heads, slots: Int[Tensor, " N"]) -> Heads:
     """Return, in token order, the `exact` result in each token's slot plus its tile's `coarse` result times its gate."""
     return exact.index_select(1, slots).addcmul_(coarse.transpose(1, 2).index_select(1, slots // KEYS), gate)

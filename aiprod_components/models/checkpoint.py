@@ -56,11 +56,13 @@ def read_state_dict(source: Path) -> dict[str, Tensor]:
 class _SkipRandomInit(TorchFunctionMode):
     """Skips the random initialization of new weights. The file's weights replace them, and it would cost time and memory."""
 
-    DRAWS: frozenset[Any] = frozenset({Tensor.normal_, Tensor.uniform_, nn.init.normal_, nn.init.uniform_, nn.init.kaiming_uniform_})
+    RANDOM_INITS: frozenset[Any] = frozenset({Tensor.normal_, Tensor.uniform_, nn.init.normal_, nn.init.uniform_, nn.init.kaiming_uniform_})
 
     def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         given: dict[str, Any] = kwargs or {}
-        return (*args, *given.values())[0] if func in self.DRAWS else func(*args, **given)
+        if func in self.RANDOM_INITS:
+            return (*args, *given.values())[0]  # the tensor that would be filled, unchanged
+        return func(*args, **given)
 
 
 def load_model(model_class: type[M], config_class: type, path: Path, *, narrowed: Layers | None = None) -> M:

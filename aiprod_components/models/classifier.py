@@ -15,7 +15,8 @@ from aiprod_components.models.text.tokenizer_files import read_tokenizer
 
 # A long text is classified in overlapping windows: the max tokens in a window, and the tokens by which windows
 # overlap.
-WINDOW_TOKENS, SHARED_TOKENS = 512, 32
+WINDOW_TOKENS = 512
+OVERLAP_TOKENS = 32
 
 
 class Classifier:
@@ -37,7 +38,7 @@ class Classifier:
         reader = read_tokenizer if reads_text else partial(AutoImageProcessor.from_pretrained, backend="pil")
         network = AutoModelForSequenceClassification if reads_text else AutoModelForImageClassification
         what = "a text classifier" if reads_text else "an image classifier"
-        self._read, loaded = load_pretrained(folder, reader=reader, network=network, what=what, option=option)
+        self._preprocessor, loaded = load_pretrained(folder, reader=reader, network=network, what=what, option=option)
         self._network: Any = loaded.to(device, torch.float32)
         config = self._network.config
         self.labels: list[str] = [config.id2label[number] for number in range(config.num_labels)]
@@ -56,10 +57,12 @@ class Classifier:
         """Return each window as a batch of its own: not every tokenizer can pad."""
         if not isinstance(item, str):
             side = max(item.size)  # most processors would cut off the sides of a wide frame
-            return [dict(self._read(images=item.resize((side, side)), return_tensors="pt"))]
-        length = min(self._read.model_max_length, WINDOW_TOKENS)
-        cut = self._read(item, truncation=True, max_length=length, stride=min(SHARED_TOKENS, length // 4), return_overflowing_tokens=True)
-        names = [name for name in self._read.model_input_names if name in cut]
+            return [dict(self._preprocessor(images=item.resize((side, side)), return_tensors="pt"))]
+        length = min(self._preprocessor.model_max_length, WINDOW_TOKENS)
+        cut = self._preprocessor(
+            item, truncation=True, max_length=length, stride=min(OVERLAP_TOKENS, length // 4), return_overflowing_tokens=True
+        )
+        names = [name for name in self._preprocessor.model_input_names if name in cut]
         return [{name: torch.tensor([cut[name][number]]) for name in names} for number in range(len(cut["input_ids"]))]
 
 

@@ -27,7 +27,7 @@ class DepthModel:
         self._network = network
         self._processor = processor
         kind = getattr(network.config, "depth_estimation_type", None)
-        self._says_distance = kind == "metric" or (kind is None and network.config.model_type in METRIC_MODEL_TYPES)
+        self._predicts_distance = kind == "metric" or (kind is None and network.config.model_type in METRIC_MODEL_TYPES)
 
     @torch.inference_mode()
     def nearness(self, frames: UInt8[Tensor, "1 T H W 3"], *, watch: Callable[[], None]) -> Float[Tensor, "1 T H W"]:
@@ -42,7 +42,7 @@ class DepthModel:
             (answer,) = self._processor.post_process_depth_estimation(self._network(**inputs), [tuple(frame.shape[:2])])
             found.append(answer["predicted_depth"].float().cpu())
         depth = torch.stack(found)[None]
-        return 1 / depth.clamp(min=1e-3) if self._says_distance else depth
+        return 1 / depth.clamp(min=1e-3) if self._predicts_distance else depth
 
 
 @lru_cache(maxsize=1)

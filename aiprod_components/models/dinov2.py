@@ -11,7 +11,9 @@ from aiprod_components.errors import CheckpointError
 from aiprod_components.models.pretrained import load_pretrained
 
 MODEL_TYPES = ("dinov2", "dinov2_with_registers")  # the accepted values of `model_type` in the model's config
-MEAN, DEVIATION = (0.485, 0.456, 0.406), (0.229, 0.224, 0.225)  # ImageNet's normalization, with which DINOv2 was trained
+# ImageNet's normalization, with which DINOv2 was trained.
+MEAN = (0.485, 0.456, 0.406)
+DEVIATION = (0.229, 0.224, 0.225)
 
 
 class DINOv2:

@@ -14,10 +14,12 @@ from aiprod_components.extras import install_command
 from aiprod_components.files.unfinished_downloads import check_torch_file
 
 # The layers of torchvision's `alexnet.features` whose activations are compared, and their numbers of channels.
-COMPARED = (1, 4, 7, 9, 11)
+COMPARED_LAYERS = (1, 4, 7, 9, 11)
 CHANNELS = (64, 192, 384, 256, 256)
-WAY_OUT = "fetch https://download.pytorch.org/models/alexnet-owt-7be5be79.pth"  # the hint in errors about AlexNet's file
-MEAN, DEVIATION = (0.485, 0.456, 0.406), (0.229, 0.224, 0.225)  # ImageNet's normalization
+DOWNLOAD_HINT = "fetch https://download.pytorch.org/models/alexnet-owt-7be5be79.pth"  # the hint in errors about AlexNet's file
+# ImageNet's normalization.
+MEAN = (0.485, 0.456, 0.406)
+DEVIATION = (0.229, 0.224, 0.225)
 
 
 class LPIPS(nn.Module):
@@ -39,12 +41,12 @@ class LPIPS(nn.Module):
     def forward(self, one: Float[Tensor, "B 3 H W"], other: Float[Tensor, "B 3 H W"]) -> Float[Tensor, " B"]:
         """Return the distance between each pair of images, whose pixels are from 0 to 1."""
         distance = torch.zeros(len(one), device=one.device)
-        seen = [(images - self.get_buffer("mean")) / self.get_buffer("deviation") for images in (one, other)]
-        for place, layer in enumerate(self.features):
-            seen = [layer(images) for images in seen]
-            if place in COMPARED:
-                a, b = (nn.functional.normalize(images, dim=1, eps=1e-4) for images in seen)
-                weighted = (a - b).square() * self.weights[COMPARED.index(place)][:, None, None]
+        activations = [(images - self.get_buffer("mean")) / self.get_buffer("deviation") for images in (one, other)]
+        for index, layer in enumerate(self.features):
+            activations = [layer(images) for images in activations]
+            if index in COMPARED_LAYERS:
+                a, b = (nn.functional.normalize(images, dim=1, eps=1e-4) for images in activations)
+                weighted = (a - b).square() * self.weights[COMPARED_LAYERS.index(index)][:, None, None]
                 distance = distance + weighted.sum(dim=1).mean(dim=(1, 2))
         return distance
 
@@ -58,11 +60,11 @@ def load_lpips(alexnet: Path) -> LPIPS:
     try:
         model.features.load_state_dict(_convolutions(alexnet))
     except (RuntimeError, OSError) as error:
-        raise CheckpointError(f"{alexnet} is not torchvision's AlexNet; {WAY_OUT}") from error
+        raise CheckpointError(f"{alexnet} is not torchvision's AlexNet; {DOWNLOAD_HINT}") from error
     file = Path(found.origin).parent / "functional/image/lpips_models/alex.pth"
     channels = torch.load(file, map_location="cpu", weights_only=True)
-    for place, weight in enumerate(model.weights):
-        weight.data = channels[f"lin{place}.model.1.weight"].flatten()
+    for index, weight in enumerate(model.weights):
+        weight.data = channels[f"lin{index}.model.1.weight"].flatten()
     return model.eval().requires_grad_(False)
 
 

@@ -17,7 +17,7 @@ from aiprod_components.values import VideoShape
 
 CELL = 4  # side in pixels of a cell of `cover`, the map of where the object is
 MIN_CONTRAST = 0.2  # frames are normalized by at least this contrast, so that the noise of an empty frame is not amplified
-WORST = 6  # `summarize` also averages the faults over the worst 1/6 of the frames
+WORST_PART_DIVISOR = 6  # `summarize` also averages the faults over the worst 1/6 of the frames
 STATISTICS = 8  # number of statistics that `summarize` returns
 
 
@@ -97,7 +97,7 @@ def summarize(clip: FrameReading) -> Float[Tensor, " S"]:
     mass = cover.sum(dim=(1, 2)) + 0.25
     profiles = (cover.sum(dim=1), cover.sum(dim=2))
     centre = torch.stack([each @ torch.linspace(-0.5, 0.5, each.shape[1], device=each.device) / mass for each in profiles], dim=1)
-    worst = [defect.topk(len(defect) // WORST + 1).values.mean() for defect in (outline, stray, own)]
+    worst = [defect.topk(len(defect) // WORST_PART_DIVISOR + 1).values.mean() for defect in (outline, stray, own)]
     usual = [defect.mean() for defect in (outline, own, own - distances.amin(dim=1))]
     return torch.stack([*worst, *usual, _unevenness(mass.log(), gap=4, floor=0.02), _unevenness(centre, gap=2, floor=0.002)])
 

@@ -28,8 +28,8 @@ LATENT_LIMIT = 3.0  # the forms `base` and `wide` squash latents to plus or minu
 GROUP_WIDTH = 64  # channels per group in the grouped convolutions of the form `wide`
 
 
-def _convolution(given: int, made: int, side: int = 3, *, groups: int = 1, bias: bool = True) -> nn.Conv2d:
-    return nn.Conv2d(given, made, side, padding=side // 2, groups=groups, bias=bias)
+def _convolution(in_channels: int, out_channels: int, kernel_size: int = 3, *, groups: int = 1, bias: bool = True) -> nn.Conv2d:
+    return nn.Conv2d(in_channels, out_channels, kernel_size, padding=kernel_size // 2, groups=groups, bias=bias)
 
 
 def _block(form: Form, width: int) -> nn.Sequential:
@@ -37,8 +37,8 @@ def _block(form: Form, width: int) -> nn.Sequential:
     both = 2 * width
     relu = nn.ReLU(inplace=True)
     if form == "super":
-        alone = _convolution(both, both, 7, groups=both, bias=False)
-        return nn.Sequential(alone, _convolution(both, 2 * both, 1), relu, _convolution(2 * both, width, 1, bias=False))
+        depthwise = _convolution(both, both, 7, groups=both, bias=False)
+        return nn.Sequential(depthwise, _convolution(both, 2 * both, 1), relu, _convolution(2 * both, width, 1, bias=False))
     if form == "wide":
         first, second = (_convolution(width, width, groups=max(width // GROUP_WIDTH, 1)) for _ in range(2))
         return nn.Sequential(_convolution(both, width, 1), relu, first, relu, _convolution(width, width, 1), relu, second)

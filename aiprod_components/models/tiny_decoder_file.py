@@ -15,9 +15,12 @@ from aiprod_components.values import LatentGrid
 
 Form = Literal["base", "wide", "super"]  # the three variants of TAEHV's network
 
-SAFETENSORS, PICKLE = ENDINGS = (".safetensors", ".pth")
+SAFETENSORS = ".safetensors"
+PICKLE = ".pth"
+ENDINGS = (SAFETENSORS, PICKLE)
 OWN_FILE = f"tiny_decoder{SAFETENSORS}"  # the file's name in the folder of a model that was trained with AIPROD
-LEVELS, BLOCKS = 3, 3  # the number of levels, each of which doubles height and width, and the number of blocks per level
+LEVELS = 3  # the number of levels, each of which doubles height and width
+BLOCKS = 3  # residual blocks per level
 # The published files for each latent space, by TAEHV's name for it. Many have equal shapes, so only their names tell them apart.
 PUBLISHED: Mapping[str, tuple[str, ...]] = {
     "taew2_1": ("taew2_1",),
@@ -101,7 +104,11 @@ class TinyLatents:
 
     def config_in(self, shapes: Mapping[str, tuple[int, ...]], file: Path) -> TinyDecoderConfig:
         """Return the sizes of the decoder in a file. Raises CheckpointError if it has none for these latents."""
-        form: Form = "super" if "decoder.0.weight" in shapes else "wide" if "decoder.3.conv.6.weight" in shapes else "base"
+        form: Form = "base"
+        if "decoder.0.weight" in shapes:
+            form = "super"
+        elif "decoder.3.conv.6.weight" in shapes:
+            form = "wide"
         names = layer_names(form)
         layers = ("enter", *(f"levels.{level}.widen" for level in range(LEVELS)), "leave")
         weights = [shapes.get(f"{names[layer]}.weight", ()) for layer in layers]

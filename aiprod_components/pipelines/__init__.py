@@ -58,8 +58,8 @@ PIPELINE_BY_FIELD: dict[str, str] = {
 }
 # The pipelines that need media besides a prompt, with the words by which error messages name that media.
 REQUIRED_MEDIA = {
-    "keyframe_interpolation": "pictures",
-    "audio_to_video": "a sound",
+    "keyframe_interpolation": "images",
+    "audio_to_video": "audio",
     **dict.fromkeys(("ic_lora", "retake", "optical_flow"), "a video"),
 }
 SCHEDULE_FIELDS = {"num_inference_steps", "scheduler", "flow_shift"}  # the fields that `sigmas` replaces
@@ -123,7 +123,7 @@ def _carried_defaults(given: Mapping[str, Any], family: Family) -> dict[str, Any
     carried = [settings for _, settings in _lora_defaults(given, family)]
     found: dict[str, Any] = {}
     for settings in (family.published_settings(pixels), *carried, given):
-        found = {name: value for name, value in found.items() if not _yields(name, value, settings)}
+        found = {name: value for name, value in found.items() if not _is_overridden(name, value, settings)}
         found |= {} if settings is given else settings
     return found
 
@@ -133,8 +133,9 @@ def _lora_defaults(given: Mapping[str, Any], family: Family) -> list[tuple[LoraF
     numbers = {name: value for name, value in given.items() if isinstance(value, int | float)}
     named: list[Any] = [*given["loras"]] if isinstance(given.get("loras"), list | tuple) else []
     chosen = [dict(lora) for lora in named if isinstance(lora, Mapping | LoraChoice)]
-    there = family.loras if chosen else {}
-    files = [there[name] for lora in chosen if (name := str(lora.get("name"))) in there and lora.get("scale") != 0]
+    available = family.loras if chosen else {}
+    names = [str(lora.get("name")) for lora in chosen if lora.get("scale") != 0]
+    files = [available[name] for name in names if name in available]
     is_guided = (
         numbers.get("guidance_scale", 1) > 1 or numbers.get("num_inference_steps", 1) > MAX_STEPS or bool(given.get("negative_prompt"))
     )
@@ -160,8 +161,8 @@ def warn_of_guessed_settings(request: VideoRequest, given: Mapping[str, Any], fa
             yield f"{unused}; if it is distilled, set num_inference_steps and guidance_scale {way_out}"
 
 
-def _yields(name: str, default: Any, settings: Mapping[str, Any]) -> bool:
-    """Return whether later settings displace a default. Trained noise levels stay beside their own number of steps."""
+def _is_overridden(name: str, default: Any, settings: Mapping[str, Any]) -> bool:
+    """Return whether later settings override a default. Default `sigmas` stay if the settings ask for their number of steps."""
     displacing = DEFAULT_OVERRIDDEN_BY.get(name, set()) & settings.keys()
     if name == "sigmas" and default and settings.get("num_inference_steps") == len(default) - 1:
         displacing.discard("num_inference_steps")
@@ -234,6 +235,6 @@ def with_defaults(pipeline: str, given: Mapping[str, Any], *, family: Family) ->
     """Construct a request, new or stored, from its fields and the defaults of the others. Raises InvalidRequestError for their values."""
     defaults = defaults_of(family, pipeline, given)
     trained = family.sampling.distilled_sigmas
-    if family.is_distilled and "sigmas" in fields_of(pipeline, family) and not _yields("sigmas", trained, given):
+    if family.is_distilled and "sigmas" in fields_of(pipeline, family) and not _is_overridden("sigmas", trained, given):
         defaults.setdefault("sigmas", trained)
     return validated(PIPELINES[pipeline], {**defaults, **given, "pipeline": pipeline})

@@ -47,9 +47,10 @@ class AudioToVideo(Upscaled, GuidedVideo, frozen=True):
         except (KeyError, ValidationError):
             return {}
         rate = frame_rate_of(given, otherwise=family.video.frame_rate)
-        longest = int(min(family.limits.max_seconds * rate + 1e-6, family.limits.max_frames))
-        frames = min(_covering(seconds, rate, family.grid), longest)
-        return {"num_frames": family.grid.frames_in(max((frames - 1) // family.grid.time, 1) + 1)}
+        max_frames = int(min(family.limits.max_seconds * rate + 1e-6, family.limits.max_frames))
+        frames = min(_frames_to_cover(seconds, rate, family.grid), max_frames)
+        latent_frames = max((frames - 1) // family.grid.time, 1) + 1
+        return {"num_frames": family.grid.frames_in(latent_frames)}
 
     @property
     def source_frames(self) -> int:
@@ -65,7 +66,7 @@ class AudioToVideo(Upscaled, GuidedVideo, frozen=True):
         # The video may last until one frame after the audio's end, or until the next length that the latent grid
         # allows.
         seconds = probe_audio(self.sound.sound)
-        return 1, max(int(seconds * self.frame_rate + 1e-6) + 1, _covering(seconds, self.frame_rate, family.grid))
+        return 1, max(int(seconds * self.frame_rate + 1e-6) + 1, _frames_to_cover(seconds, self.frame_rate, family.grid))
 
     def check(self, family: Family) -> None:
         super().check(family)
@@ -75,7 +76,7 @@ class AudioToVideo(Upscaled, GuidedVideo, frozen=True):
             fitting = family.grid.frames_in((int(maximum) - 1) // family.grid.time + 1)
             raise InvalidMediaError(
                 f"sound must last {self.source_frames / self.frame_rate:.2f} s for num_frames {self.source_frames} "
-                f"at frame_rate {self.frame_rate:g}, got {seconds:.2f} s; ask for num_frames at most {fitting}, or send a longer sound",
+                f"at frame_rate {self.frame_rate:g}, got {seconds:.2f} s; ask for num_frames at most {fitting}, or send longer audio",
                 field="sound",
             )
 
@@ -110,6 +111,6 @@ class AudioToVideo(Upscaled, GuidedVideo, frozen=True):
         return None if self.extends else lambda steps: steps.add("sound", ReadAudio(self.sound.sound, self.video))
 
 
-def _covering(seconds: float, rate: float, grid: LatentGrid) -> int:
+def _frames_to_cover(seconds: float, rate: float, grid: LatentGrid) -> int:
     """Return the smallest frame count on the latent grid that covers the audio."""
     return covering_length(math.ceil((seconds - SMALL_CUT) * rate), grid)

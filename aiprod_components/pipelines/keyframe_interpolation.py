@@ -56,7 +56,7 @@ class KeyframeInterpolation(Upscaled, GuidedVideo, frozen=True):
                     field="keyframes",
                 )
             if numbers.count(number) > 1:
-                raise InvalidRequestError(f"keyframes: two pictures are for frame {number}; give each its own frame", field="keyframes")
+                raise InvalidRequestError(f"keyframes: two images are for frame {number}; give each its own frame", field="keyframes")
 
     def record(self, steps: PlanBuilder, family: Family) -> None:
         condition = partial(self._condition, antialias=family.antialiases_keyframes)

@@ -39,8 +39,8 @@ class OpticalFlow(AsMp4, frozen=True):
     @classmethod
     def derived_defaults(cls, given: Mapping[str, Any], family: Family) -> dict[str, Any]:
         """The size, frame rate and length of the given video, or the nearest that the family supports."""
-        own = shape_of_reference(given, family)
-        return {} if own is None else asdict(own)
+        shape = shape_of_reference(given, family)
+        return {} if shape is None else asdict(shape)
 
     @classmethod
     def unsupported_fields(cls, family: Family) -> Mapping[str, str]:
@@ -49,7 +49,7 @@ class OpticalFlow(AsMp4, frozen=True):
     @classmethod
     def family_error(cls, family: Family) -> InvalidRequestError | None:
         if family.limits.max_frames == 1:
-            return cls._pipeline_error(f"is for families that make videos, and {family.name} makes pictures", hint="name another model")
+            return cls._pipeline_error(f"is for families that make videos, and {family.name} makes images", hint="name another model")
         return super().family_error(family)
 
     def lengths(self, family: Family) -> range:

@@ -38,7 +38,8 @@ class Remote(AsMp4, FromImage, Prompted, frozen=True):
     def drop_unused_defaults(self, given: Collection[str]) -> Self:
         """Tell an empty negative prompt (stored as `BLANK`) from an omitted one (stored as "", for the server's default)."""
         is_emptied = "negative_prompt" in given and self.negative_prompt == ""
-        return self.model_copy(update={"negative_prompt": BLANK if is_emptied else self.negative_prompt or ""})
+        stored = BLANK if is_emptied else (self.negative_prompt or "")
+        return self.model_copy(update={"negative_prompt": stored})
 
     @property
     def effective_negative_prompt(self) -> str | None:

@@ -100,9 +100,9 @@ class Retake(GuidedVideo, frozen=True):
 
     def _check_kept_audio(self, shape: FootageShape, family: Family) -> None:
         if self.keep_sound and not family.makes_audio:
-            raise InvalidRequestError(f"keep_sound is for sound, and {family.name} makes none; leave it out", field="keep_sound")
+            raise InvalidRequestError(f"keep_sound is for audio, and {family.name} makes none; leave it out", field="keep_sound")
         if self.keep_sound and not shape.sound_seconds:
-            raise InvalidMediaError("keep_sound needs a sound to keep, and reference_video has none; leave it out", field="keep_sound")
+            raise InvalidMediaError("keep_sound needs audio to keep, and reference_video has none; leave it out", field="keep_sound")
 
     def warnings_for(self, family: Family) -> list[str]:
         return super().warnings_for(family) + (audio_warnings(self.reference_video.footage) if self.has_audio_track else [])

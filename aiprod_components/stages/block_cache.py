@@ -20,13 +20,13 @@ Streams = tuple[Tensor, ...]  # the hidden states between blocks: one tensor for
 
 @dataclass(frozen=True)
 class BlockResiduals:
-    """The residuals of a row's last full pass: that of the first block (`changed`), and that of all other blocks (`added`).
+    """The residuals of a row's last full pass: that of the first block (`first_block`), and that of all others (`other_blocks`).
 
-    With MagCache, `added` covers all blocks.
+    With MagCache, `other_blocks` covers all blocks.
     """
 
-    changed: Streams
-    added: Streams
+    first_block: Streams
+    other_blocks: Streams
 
 
 class TokenShards(Protocol):
@@ -46,18 +46,18 @@ class BlockRunner:
       All rows have an equal part of the batch.
     - `threshold`: the option `cache`. 0 means that the plan has decided: each row that has residuals skips.
     - `remembers`: whether a later step needs this pass's residuals.
-    - `shares`: set if the blocks see only this rank's tokens. The residuals are stored for all tokens, so that a request
+    - `shards`: set if the blocks see only this rank's tokens. The residuals are stored for all tokens, so that a request
       can resume on other ranks.
     """
 
     def __init__(
-        self, computed: Sequence[BlockResiduals | None], *, threshold: float, remembers: bool, shares: TokenShards | None = None
+        self, computed: Sequence[BlockResiduals | None], *, threshold: float, remembers: bool, shards: TokenShards | None = None
     ) -> None:
         self.computed = list(computed)
         self.threshold = threshold
         self.is_skipped = not threshold and all(computed)  # all rows skip, so no block needs to run
-        self.is_plain = not (threshold or remembers or any(computed))  # nothing is skipped or stored
-        self._shares = shares
+        self.is_inactive = not (threshold or remembers or any(computed))  # nothing is skipped or stored
+        self._shards = shards
 
     def choose_rows(self, entered: Streams, start: Streams, *, together: bool = True) -> list[int]:
         """Return the rows that cannot skip. With `together`, all rows are computed if any must be.
@@ -66,7 +66,7 @@ class BlockRunner:
         """
         count = len(self.computed)
         self._start = start
-        self._changed = _differences(start, entered, count) if self.threshold else [()] * count
+        self._first_block_residuals = _differences(start, entered, count) if self.threshold else [()] * count
         skipping = self._skipping_rows()
         if together and len(skipping) < count:
             skipping = []
@@ -75,7 +75,7 @@ class BlockRunner:
 
     def finish(self, made: Streams) -> Streams:
         """Return all rows' tokens after the last block, given what it has `made` of the chosen rows. Without any, that is not read."""
-        if self.is_plain:
+        if self.is_inactive:
             return made
         rows = self._rows
         start = self._start
@@ -83,10 +83,10 @@ class BlockRunner:
         if rows:
             added = _differences(made, start if is_full else tuple(stream[rows] for stream in start), len(rows))
             for row, own in zip(rows, added, strict=True):
-                self.computed[row] = BlockResiduals(self._changed[row], self._gathered(own))
+                self.computed[row] = BlockResiduals(self._first_block_residuals[row], self._gathered(own))
         if is_full:
             return made
-        by_stream = zip(*(self._own_shard(each.added) for each in self.computed if each), strict=True)
+        by_stream = zip(*(self._own_shard(each.other_blocks) for each in self.computed if each), strict=True)
         streams = tuple(x + (parts[0] if len(parts) == 1 else torch.cat(parts)) for x, parts in zip(start, by_stream, strict=True))
         for stream, exact in zip(streams, made if rows else (), strict=False):
             stream[rows] = exact  # taking the difference and adding it again would round
@@ -97,15 +97,15 @@ class BlockRunner:
         known = {row: each for row, each in enumerate(self.computed) if each}
         if not known or not self.threshold:
             return list(known)
-        distances = [torch.stack(list(map(_distance, self._changed[row], each.changed))) for row, each in known.items()]
+        distances = [torch.stack(list(map(_distance, self._first_block_residuals[row], each.first_block))) for row, each in known.items()]
         is_near = torch.stack(distances).amax(dim=1) < self.threshold  # an unchanged stream gives 0/0, which is below no threshold
         return [row for row, near in zip(known, is_near.cpu().tolist(), strict=True) if near]
 
     def _own_shard(self, added: Streams) -> Streams:
-        return added if self._shares is None else (self._shares.of(added[0], dim=1), *added[1:])
+        return added if self._shards is None else (self._shards.of(added[0], dim=1), *added[1:])
 
     def _gathered(self, added: Streams) -> Streams:
-        return added if self._shares is None else (self._shares.all_tokens(added[0]), *added[1:])
+        return added if self._shards is None else (self._shards.all_tokens(added[0]), *added[1:])
 
 
 def _differences(after: Streams, before: Streams, rows: int) -> list[Streams]:

@@ -23,17 +23,18 @@ WORST_PART_DIVISOR = 20  # only the worst 1/20 of the latent positions count, si
 def choose_draft(stage: SteppedStage[Refine, S, Latents | AudioLatents], call: ChooseDraft, progress: Progress) -> Latents:
     """Return the draft with the highest score. Drafts that already have a score keep it."""
     drafts = cast(tuple[Latents, ...], call.drafts)
-    judged, new = ([draft for draft in drafts if (draft.score is None) == is_new] for is_new in (False, True))
+    scored = [draft for draft in drafts if draft.score is not None]
+    unscored = [draft for draft in drafts if draft.score is None]
     passes = count(1)
-    total = len(new) * len(SCORING_NOISE_LEVELS)
+    total = len(unscored) * len(SCORING_NOISE_LEVELS)
     # Average the error over several noise levels.
-    for draft in new:
+    for draft in unscored:
         errors = list[Tensor]()
         for level in SCORING_NOISE_LEVELS:
             errors.append(_error_at(level, stage, draft, call))
             progress.advance(next(passes), total)
-        judged.append(replace(draft, score=_score_of(torch.stack(errors).mean(dim=0))))
-    return max(judged, key=lambda draft: draft.score or 0.0)
+        scored.append(replace(draft, score=_score_of(torch.stack(errors).mean(dim=0))))
+    return max(scored, key=lambda draft: draft.score or 0.0)
 
 
 def _error_at(

@@ -106,10 +106,10 @@ class GuidedStep(ABC):
 
     def known(self, kind: Pass) -> BlockResiduals | None:
         """Return the last full pass of a kind, if it may replace this one."""
-        return self.block_cache.get(kind) if self._is_cached or self._skips.has(self._step, kind) else None
+        return self.block_cache.get(kind) if self._is_cached or self._skips.is_skipped(self._step, kind) else None
 
     def remembers(self, kind: Pass) -> bool:
-        return self._skips.remembers(self._step, kind)
+        return self._skips.stores_residual(self._step, kind)
 
     def answer(self, predicted: Mapping[Pass, RowPrediction]) -> None:
         """Take a prediction for each pass, and continue to the next question or the end of the step."""

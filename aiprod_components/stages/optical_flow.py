@@ -35,7 +35,9 @@ from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.tensors import OpticalFlow
 from aiprod_components.values import Video
 
-LARGEST_TILE, OVERLAP = 64, 16  # a tile's max side and its overlap, in feature-map positions of `STRIDE` pixels each
+# A tile's max side and its overlap, in feature-map positions of `STRIDE` pixels each.
+LARGEST_TILE = 64
+OVERLAP = 16
 MATCHES_AT_ONCE = LARGEST_TILE**4  # max entries of the correlation volumes in one batch; this is what one largest tile needs
 MATCHED_PIXELS = 384**2  # frames are downscaled to at most this many pixels for AIPROD's own network
 OWN_UPDATES = 6  # RAFT iterations of AIPROD's own network; more gain nothing over the refinement
@@ -46,7 +48,8 @@ FRAME_PAIR_SLICES = ((slice(None, -1), slice(1, None)), (slice(1, None), slice(N
 DRAWN_AT_ONCE = 16  # frames that are rendered at a time
 # A pixel is occluded if forward plus backward flow misses its starting point by more than an absolute and a relative
 # tolerance (Sundaram et al. 2010).
-OCCLUSION_TOLERANCE, RELATIVE_OCCLUSION_TOLERANCE = 0.5, 0.01
+OCCLUSION_TOLERANCE = 0.5
+RELATIVE_OCCLUSION_TOLERANCE = 0.01
 
 
 @dataclass(frozen=True)

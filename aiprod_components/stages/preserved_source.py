@@ -37,14 +37,14 @@ def with_preserved_frames(
     for chunk in chunks:
         numbers = range(start, start + chunk.shape[1])
         copied = [number for number in numbers if any(first <= number < end for first, end in preserved.spans)]
-        shown = chunk.clone() if copied else chunk  # other steps may read the same decoded clip
+        output = chunk.clone() if copied else chunk  # other steps may read the same decoded clip
         for number in copied:
-            frame = shown[0, number - start]
+            frame = output[0, number - start]
             source = next(sources)
             frame.copy_(
                 source if masks is None else torch.where(torch.from_numpy(masks[number] >= MIN_SELECTED_WEIGHT)[..., None], frame, source)
             )
-        yield shown
+        yield output
         start = numbers.stop
 
 

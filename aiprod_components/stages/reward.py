@@ -52,12 +52,12 @@ class Reward:
     def run(self, call: ChooseByReward, progress: Progress) -> Latents:
         """Return the draft with the highest score. Drafts that already have a score keep it."""
         drafts = cast(tuple[Latents, ...], call.drafts)
-        judged = [draft for draft in drafts if draft.score is not None]
-        new = [draft for draft in drafts if draft.score is None]
-        for index, draft in enumerate(new):
-            frames = self._frames(draft, call.video, _DraftProgress(progress, index, len(new)))
-            judged.append(replace(draft, score=self._scorer.score(frames, cast(str, call.prompt))))
-        return max(judged, key=lambda draft: draft.score or 0.0)
+        scored = [draft for draft in drafts if draft.score is not None]
+        unscored = [draft for draft in drafts if draft.score is None]
+        for index, draft in enumerate(unscored):
+            frames = self._frames(draft, call.video, _DraftProgress(progress, index, len(unscored)))
+            scored.append(replace(draft, score=self._scorer.score(frames, cast(str, call.prompt))))
+        return max(scored, key=lambda draft: draft.score or 0.0)
 
     def _frames(self, draft: Latents, video: VideoShape, progress: Progress) -> UInt8[Tensor, "T H W 3"]:
         """Decode a draft piece by piece, and keep only the frames that the scorer looks at."""

@@ -22,7 +22,8 @@ from aiprod_components.values import VideoShape
 
 Clip = Float[Tensor, "1 C T h w"]  # the latents of one chunk of a video
 
-PREVIEW_FRAMES, PREVIEW_SIDE = 9, 384  # a preview's max number of frames, and its max side in pixels
+PREVIEW_FRAMES = 9  # a preview's max number of frames
+PREVIEW_SIDE = 384  # a preview's max side in pixels
 # Peak memory of a block in multiples of its input, for each variant of the network.
 BLOCK_COPIES = {"base": 6, "wide": 6, "super": 10}
 OUTPUT_BYTES = 8  # bytes for each output value while frames are rounded to uint8

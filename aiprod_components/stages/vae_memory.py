@@ -48,11 +48,13 @@ def budget_among_pools(family: Family, stage: str, *, memory: float, share: floa
 
     The family's stages `beside` may be on the same GPU. If all their weights do not fit, the largest are assumed to be elsewhere.
     """
-    sizes = sorted(size for other in beside if other != stage and (size := resident_bytes(family, other)))
+    other_sizes = (resident_bytes(family, other) for other in beside if other != stage)
+    sizes = sorted(size for size in other_sizes if size)
     own = resident_bytes(family, stage)
     while sizes and own + sum(sizes) > memory:
         sizes.pop()
-    return budget_in_pool(memory, weights=own + sum(sizes), fraction=share, processes=1 + len(sizes) if share < 1 else 1)
+    processes = 1 + len(sizes) if share < 1 else 1
+    return budget_in_pool(memory, weights=own + sum(sizes), fraction=share, processes=processes)
 
 
 def budget_in_group(process: Sequence[tuple[Family, str]], *, memory: float, ranks: int) -> MemoryBudget:

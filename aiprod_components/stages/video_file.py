@@ -45,7 +45,7 @@ def make_video(chunks: Iterator[Pixels], call: DecodeVideo, *, watermark: Waterm
         check.add_frames,
     )
 
-    def finished() -> Iterator[Pixels]:
+    def watermarked_chunks() -> Iterator[Pixels]:
         start = 0
         for chunk in with_preserved_frames(_in_pieces(chunks), call.kept_frames, call.video):
             marked = _with_watermark(chunk, watermark, start=start)
@@ -56,12 +56,13 @@ def make_video(chunks: Iterator[Pixels], call: DecodeVideo, *, watermark: Waterm
             start += chunk.shape[1]
 
     audio = _audio_of(call, seconds=call.video.seconds)
-    data = _encode(finished(), call, encoder, sound=audio)
+    data = _encode(watermarked_chunks(), call, encoder, sound=audio)
     image = cast(Latents | None, call.picture)
     findings = check.findings(sound=audio, picture=None if image is None else image.picture)
     # A video's quality is the lowest score among its chunks' drafts. `call.enough` is the request's quality
     # threshold.
-    quality = min((score for draft in call.drafts if (score := cast(Latents, draft).score) is not None), default=None)
+    scores = [cast(Latents, draft).score for draft in call.drafts]
+    quality = min((score for score in scores if score is not None), default=None)
     if quality is not None and quality < call.enough:
         findings += (Finding("low_quality", 0.0, f"no draft scored {call.enough:g}; the best has {quality:.2f}"),)
     media_type = STILL_TYPES.get(call.container, "video/mp4")

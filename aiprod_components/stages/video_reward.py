@@ -27,11 +27,14 @@ ASPECTS = ("VQ", "MQ", "TA")  # visual quality, motion quality, text alignment
 TOKENS = [f"<|{aspect}_reward|>" for aspect in ASPECTS]
 # The name of the variable in prompt_template.py that holds the instruction, and the instruction's placeholder for the
 # prompt.
-INSTRUCTION, PROMPT = "DETAILED_PROMPT_WITH_SPECIAL_TOKEN", "{text_prompt}"
+INSTRUCTION = "DETAILED_PROMPT_WITH_SPECIAL_TOKEN"
+PROMPT = "{text_prompt}"
 # Qwen2-VL's chat template, up to the end of the instruction. Attention is causal, so what would follow changes no
 # score.
 CHAT = "<|im_start|>system\nYou are a helpful assistant.<|im_end|>\n<|im_start|>user\n<|vision_start|>{video}<|vision_end|>{instruction}"
-MIN_FRAMES, MIN_FRAME_PIXELS = 4, 128 * 28 * 28  # Qwen2-VL's minimum: frames of a video, and pixels of a frame
+# Qwen2-VL's minimums: the frames of a video, and the pixels of a frame.
+MIN_FRAMES = 4
+MIN_FRAME_PIXELS = 128 * 28 * 28
 
 
 class Settings(BaseModel, frozen=True):

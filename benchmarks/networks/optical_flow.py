@@ -14,7 +14,7 @@ import torch
 from einops import rearrange
 
 from aiprod_components.architectures import make_family
-from aiprod_components.models.flow.variational import AT_REST, refine_flow
+from aiprod_components.models.flow.variational import ZERO_FLOW_PIXELS, refine_flow
 from aiprod_components.stages.optical_flow import HALVINGS, OWN_UPDATES
 from benchmarks.measuring import read_options, save
 from testbed.instruments.optical_flow import (
@@ -39,7 +39,7 @@ def unrefined() -> Estimate:
 
 def refinement_alone(pair: Pair) -> Flow:
     """Refine without a network, from a flow that is just too fast to be held at rest."""
-    start = torch.full((1, 2, *pair.shape[1:3]), 3 * AT_REST)
+    start = torch.full((1, 2, *pair.shape[1:3]), 3 * ZERO_FLOW_PIXELS)
     first, second = rearrange(pair, "t h w c -> t 1 c h w") / 255
     return refine_flow(first, second, start, halvings=HALVINGS)[0]
 

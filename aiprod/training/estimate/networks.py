@@ -7,7 +7,7 @@ compares them with such a trace. They leave out biases and norms.
 from dataclasses import dataclass
 from math import ceil, prod
 
-from aiprod_components.models.aiprod_v2.audio_stream import RASTER
+from aiprod_components.models.aiprod_v2.audio_stream import POOLED_SIDE
 from aiprod_components.models.aiprod_v2.linear_code import NEIGHBOURHOOD_SIZE
 from aiprod_components.models.aiprod_v2.video_vae import PixelFilter
 from aiprod_components.models.configs import (
@@ -202,6 +202,6 @@ def lora_weights(config: BackboneConfig, *, rank: int, with_convolutions: bool) 
 def bridge_weights(config: AudioStreamConfig) -> tuple[int, int]:
     """Count the parameters of the bridges by which the audio attends to the video, and the video to the audio."""
     video, audio, inner = config.video_width, config.sound.width, config.bridge_width
-    look = inner // 4 * (video + 3 * RASTER**2 * inner) + 2 * inner * (inner + audio)
+    look = inner // 4 * (video + 3 * POOLED_SIDE**2 * inner) + 2 * inner * (inner + audio)
     listen = inner * (7 * audio + video)
     return config.sound.attention_blocks * look, config.sound.attention_blocks * listen

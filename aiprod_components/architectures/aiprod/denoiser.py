@@ -114,7 +114,7 @@ class FlowStage(PreparesSampling):
 
         remembers = any(row.remembers for row in rows)
         runner = BlockRunner([row.computed for row in rows], threshold=self._family.options.cache, remembers=remembers)
-        if not runner.is_plain:
+        if not runner.is_inactive:
             return self._network.predict_cached(rows, runner, video=video, loras_of=loras_of)
         with loras_of(range(len(rows))):
             return self._network.predict(rows, video=video)
@@ -137,7 +137,7 @@ class FlowStage(PreparesSampling):
 
     def save_checkpoint(self, state: FlowState) -> TensorTree:
         """Keep the block cache too: without it the request would go on to another video."""
-        return make_checkpoint(state, block_cache={kind: (each.changed, each.added) for kind, each in state.block_cache.items()})
+        return make_checkpoint(state, block_cache={kind: (each.first_block, each.other_blocks) for kind, each in state.block_cache.items()})
 
     def resume(self, state: FlowState, checkpoint: TensorTree) -> FlowState:
         resumed, more = resume(state, checkpoint, device=self._device)

@@ -98,7 +98,7 @@ class FlowState:
     @property
     def remembered(self) -> Mapping[Pass, Tensor]:
         """What the blocks have added to the video's tokens in the passes that are remembered for skipping."""
-        return {kind: each.added[0] for kind, each in self.block_cache.items()}
+        return {kind: each.other_blocks[0] for kind, each in self.block_cache.items()}
 
     def noisy_guides(self, levels: Float[Tensor, "1 1 T H W"]) -> GuideTokens:
         """Return the guides with the noise that they have when the video is at these noise levels."""

@@ -51,7 +51,7 @@ def running_blocks(runner: BlockRunner, transformer: Any, layout: TransformerLay
             # A control hint for the last block's output is not part of the cached result, so it must be computed again.
             if layout.control_blocks and len(transformer.blocks) - 1 not in transformer.config.vace_layers:
                 routes.enter_context(intercept_blocks(lists(layout.control_blocks), _no_hint))
-        elif not runner.is_plain and not runner.threshold:  # this pass is cached so that a later one can be skipped
+        elif not runner.is_inactive and not runner.threshold:  # this pass is cached so that a later one can be skipped
             routes.enter_context(intercept_blocks(lists(layout.early_blocks), early.note))
         routes.enter_context(route_to_runner(runner, lists(*layout.blocks), returns=returns, entering=early.restore))
         yield

@@ -80,7 +80,7 @@ class LoopState:
     @property
     def remembered(self) -> Mapping[Pass, Tensor]:
         """What the blocks have added to the video's tokens in the passes that are remembered for skipping."""
-        return {GUIDANCE_PASSES[number]: each.added[0] for (_, number), each in self.cached.items()}
+        return {GUIDANCE_PASSES[number]: each.other_blocks[0] for (_, number), each in self.cached.items()}
 
     def ask(self, pass_key: PassKey, arguments: Arguments) -> PassRequest:
         """Return a pass of the next step. One that should be skipped is computed if nothing is remembered for it."""
@@ -88,7 +88,11 @@ class LoopState:
         if (skips := self.call.schedule.skips) is None:
             return asked
         kind = GUIDANCE_PASSES[asked.number]
-        return replace(asked, computed=asked.computed if skips.has(self.taken, kind) else None, remembers=skips.remembers(self.taken, kind))
+        return replace(
+            asked,
+            computed=asked.computed if skips.is_skipped(self.taken, kind) else None,
+            remembers=skips.stores_residual(self.taken, kind),
+        )
 
     def guidance_at(self, step: int) -> StepGuidance:
         """Return how a step is guided. By default it computes all passes that the pipeline asks for."""

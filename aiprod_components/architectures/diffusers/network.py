@@ -175,7 +175,7 @@ class Transformers:
         uses = [use for use in request.loras if family.lora_changes(use.name, request.transformer)]
         loras.load(uses)
         shards = self._shards.get(request.transformer)
-        runner = BlockRunner([request.computed], threshold=family.options.cache, remembers=request.remembers, shares=shards)
+        runner = BlockRunner([request.computed], threshold=family.options.cache, remembers=request.remembers, shards=shards)
         with loras.beside([uses]), running_blocks(runner, module, family.transformer_layout):
             sample = module(*request.args, **request.kwargs, return_dict=True).sample
         return Predicted(sample, None if runner.is_skipped else runner.computed[0])
@@ -204,7 +204,7 @@ def _divide(made: Predicted, passes: Sequence[PassRequest]) -> list[Predicted]:
         return parts
     return [
         Predicted(part.sample, _as_computed(added.clone())) if request.remembers else part
-        for request, part, added in zip(passes, parts, made.computed.added[0].chunk(len(passes)), strict=True)
+        for request, part, added in zip(passes, parts, made.computed.other_blocks[0].chunk(len(passes)), strict=True)
     ]
 
 
@@ -213,7 +213,7 @@ def _as_computed(added: Tensor) -> BlockResiduals:
 
 
 def _join_computed(rows: Sequence[BlockResiduals | None]) -> BlockResiduals | None:
-    added = [each.added[0] for each in rows if each is not None]
+    added = [each.other_blocks[0] for each in rows if each is not None]
     return _as_computed(torch.cat(added)) if added else None
 
 
@@ -224,7 +224,7 @@ def _as_rows(first: Predicted, second: Predicted) -> Predicted:
 def _exchange(own: Predicted, group: dist.ProcessGroup) -> tuple[Predicted, Predicted]:
     """Return the predictions of both halves of the ranks, each with what it remembers."""
     samples = _of_both_halves(own.sample, group)
-    computed = (None, None) if own.computed is None else map(_as_computed, _of_both_halves(own.computed.added[0], group))
+    computed = (None, None) if own.computed is None else map(_as_computed, _of_both_halves(own.computed.other_blocks[0], group))
     first, second = map(Predicted, samples, computed)
     return first, second
 

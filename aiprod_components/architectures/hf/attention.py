@@ -15,7 +15,7 @@ from torch import Tensor, nn
 from aiprod_components.architectures.hf.flash4 import attend_flash4, use_flash4
 from aiprod_components.architectures.hf.processors import replacement_processor
 from aiprod_components.families.options import AUTO
-from aiprod_components.kernels.attention import attends, fastest, unusable_backend
+from aiprod_components.kernels.attention import backend_works, fastest, unusable_backend
 from aiprod_components.kernels.attention_backends import ATTENTIONS, FLASH4, NATIVE
 
 # The keyword arguments through which an attention layer may receive a mask. Passed by position, a mask is the third
@@ -27,7 +27,7 @@ def choose_attention(option: str, device: torch.device, *, dtype: torch.dtype) -
     """Resolve the option to a key of `ATTENTIONS`; `auto` picks the fastest backend that is not lossy. Raises ConfigError."""
     if option == AUTO:
         return _fastest(device, dtype)
-    if option != NATIVE and not attends(partial(attend, option), device, dtype=dtype):
+    if option != NATIVE and not backend_works(partial(attend, option), device, dtype=dtype):
         raise unusable_backend(option, device)
     return option
 

@@ -54,7 +54,7 @@ def route_to_runner(
     `returns` names the token arguments that a block returns new values for, in order. `entering` maps the first
     block's input to the input that the cache should record.
     """
-    if runner.is_plain:
+    if runner.is_inactive:
         return nullcontext()
     return intercept_blocks(lists, _BlockCalls(runner, sum(map(len, lists)), returns, entering))
 

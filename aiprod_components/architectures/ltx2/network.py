@@ -170,12 +170,14 @@ class JointNetwork:
         options = self._family.options
         blocks = self._transformer.transformer_blocks
         remembers = any(row.remembers for row in rows)
-        runner = BlockRunner([row.computed for row in rows], threshold=options.cache, remembers=remembers, shares=self._shards)
+        runner = BlockRunner([row.computed for row in rows], threshold=options.cache, remembers=remembers, shards=self._shards)
         with (
             self.loras.beside([(*self._always, *row.loras) for row in rows]),
             self._keeping(OTHER_DIRECTION.get(rows[0].isolated)),
             plain_forms(options.reference),
-            self._sharing(rows, shared) if runner.is_plain else route_to_runner(runner, [blocks], returns=(VIDEO_ARGUMENT, AUDIO_ARGUMENT)),
+            self._sharing(rows, shared)
+            if runner.is_inactive
+            else route_to_runner(runner, [blocks], returns=(VIDEO_ARGUMENT, AUDIO_ARGUMENT)),
         ):
             images, audio = self._transformer(**arguments)
         return [RowPrediction(*each) for each in zip(images.float().split(1), audio.float().split(1), runner.computed, strict=True)]

@@ -117,7 +117,7 @@ class JointState:
     @property
     def remembered(self) -> dict[Pass, Tensor]:
         """What the blocks have added to the video's tokens in the passes that are remembered for skipping."""
-        return {kind: each.added[0] for kind, each in self.block_cache.items()}
+        return {kind: each.other_blocks[0] for kind, each in self.block_cache.items()}
 
     @property
     def generator(self) -> torch.Generator:

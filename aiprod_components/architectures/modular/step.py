@@ -72,7 +72,7 @@ class LoopState:
     @property
     def remembered(self) -> Mapping[Pass, Tensor]:
         """The cached residual of each kind of pass: what the transformer's blocks added to the tokens."""
-        return {} if self.computed is None else {ONLY_PASS: self.computed.added[0]}
+        return {} if self.computed is None else {ONLY_PASS: self.computed.other_blocks[0]}
 
 
 class Stepper:
@@ -102,8 +102,8 @@ class Stepper:
     def _step(self, state: LoopState) -> LoopState:
         skips = state.call.schedule.skips or Skips()
         threshold = self._family.options.cache
-        known = state.computed if threshold or skips.has(state.done, ONLY_PASS) else None
-        remembers = bool(threshold) or skips.remembers(state.done, ONLY_PASS)
+        known = state.computed if threshold or skips.is_skipped(state.done, ONLY_PASS) else None
+        remembers = bool(threshold) or skips.stores_residual(state.done, ONLY_PASS)
         runner = BlockRunner([known], threshold=threshold, remembers=remembers)
         grid = self._family.grid.shape_of(state.call.video)[1:]
         self._loras.load(state.call.loras)

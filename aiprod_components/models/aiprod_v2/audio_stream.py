@@ -26,9 +26,9 @@ from aiprod_components.kernels.blocks import plain_norm
 from aiprod_components.models.aiprod_v2.backbone import Context, HybridBackbone, Shared, Tokens, patch_grid
 from aiprod_components.models.configs import AudioStreamConfig
 
-RASTER = 4  # frames of any size are pooled to RASTER x RASTER cells for the audio stream
-WAVES = 4  # number of sinusoids that encode the time between an audio latent and its nearest latent frame
-SPAN = 0.25  # seconds; half the period of the slowest sinusoid
+POOLED_SIDE = 4  # frames of any size are pooled to POOLED_SIDE x POOLED_SIDE cells for the audio stream
+NUM_SINUSOIDS = 4  # number of sinusoids that encode the time between an audio latent and its nearest latent frame
+HALF_PERIOD_SECONDS = 0.25  # seconds; half the period of the slowest sinusoid
 
 
 class Velocities(NamedTuple):
@@ -49,12 +49,17 @@ class TimeAlignment(NamedTuple):
     def of(cls, tokens: Tokens, audio: Tokens) -> "TimeAlignment":
         """Align video tokens and audio tokens. The first sample's times are used, since all samples of a batch have the same."""
         t, h, w = tokens.grid
-        seen = tokens.positions[0, : t * h * w : h * w, 0]
-        heard = audio.positions[0, :, 0]
-        apart = heard[:, None] - seen
-        frames = apart.abs().argmin(dim=1)
-        angles = math.pi / SPAN * apart.gather(1, frames[:, None]) * 2.0 ** torch.arange(WAVES, device=heard.device)
-        return cls(frames, torch.cat([angles.cos(), angles.sin()], dim=1), apart.abs().argmin(dim=0))
+        frame_times = tokens.positions[0, : t * h * w : h * w, 0]  # of each latent frame's first token
+        audio_times = audio.positions[0, :, 0]
+        offsets = audio_times[:, None] - frame_times
+        frames = offsets.abs().argmin(dim=1)
+        angles = (
+            math.pi
+            / HALF_PERIOD_SECONDS
+            * offsets.gather(1, frames[:, None])
+            * 2.0 ** torch.arange(NUM_SINUSOIDS, device=audio_times.device)
+        )
+        return cls(frames, torch.cat([angles.cos(), angles.sin()], dim=1), offsets.abs().argmin(dim=0))
 
 
 class VideoToAudioBridge(nn.Module):
@@ -66,18 +71,18 @@ class VideoToAudioBridge(nn.Module):
     def __init__(self, width: int, video_width: int, *, inner: int) -> None:
         super().__init__()
         self.cells = nn.Linear(video_width, inner // 4)
-        self.frames = nn.Conv1d(RASTER**2 * (inner // 4), inner, 3, padding=1)
-        self.moment = nn.Linear(inner + 2 * WAVES, 2 * inner)
+        self.frames = nn.Conv1d(POOLED_SIDE**2 * (inner // 4), inner, 3, padding=1)
+        self.moment = nn.Linear(inner + 2 * NUM_SINUSOIDS, 2 * inner)
         self.out = nn.Linear(2 * inner, width)
         nn.init.zeros_(self.out.weight)
         nn.init.zeros_(self.out.bias)
 
-    def forward(self, x: Float[Tensor, "B N V"], grid: tuple[int, int, int], moments: TimeAlignment) -> Float[Tensor, "B L W"]:
+    def forward(self, x: Float[Tensor, "B N V"], grid: tuple[int, int, int], alignment: TimeAlignment) -> Float[Tensor, "B L W"]:
         t, h, w = grid
         cells = rearrange(self.cells(plain_norm(x[:, : t * h * w])), "b (t h w) c -> (b t) c h w", t=t, h=h, w=w)
-        raster = rearrange(F.adaptive_avg_pool2d(cells, RASTER), "(b t) c h w -> b (c h w) t", t=t)
-        seen = F.gelu(self.frames(raster)).transpose(1, 2)[:, moments.frames]
-        return self.out(F.gelu(self.moment(torch.cat([seen, moments.distance.expand(len(x), -1, -1)], dim=-1))))
+        raster = rearrange(F.adaptive_avg_pool2d(cells, POOLED_SIDE), "(b t) c h w -> b (c h w) t", t=t)
+        seen = F.gelu(self.frames(raster)).transpose(1, 2)[:, alignment.frames]
+        return self.out(F.gelu(self.moment(torch.cat([seen, alignment.distance.expand(len(x), -1, -1)], dim=-1))))
 
 
 class AudioToVideoBridge(nn.Module):
@@ -94,11 +99,11 @@ class AudioToVideoBridge(nn.Module):
         nn.init.zeros_(self.out.bias)
 
     def forward(
-        self, s: Float[Tensor, "B L W"], grid: tuple[int, int, int], moments: TimeAlignment, *, count: int
+        self, s: Float[Tensor, "B L W"], grid: tuple[int, int, int], alignment: TimeAlignment, *, count: int
     ) -> Float[Tensor, "B N V"]:
         """Return the update for `count` tokens; those after the grid's get none."""
         t, h, w = grid
-        heard = self.out(F.gelu(self.sounds(plain_norm(s).transpose(1, 2))).transpose(1, 2))[:, moments.sounds]
+        heard = self.out(F.gelu(self.sounds(plain_norm(s).transpose(1, 2))).transpose(1, 2))[:, alignment.sounds]
         return F.pad(heard.repeat_interleave(h * w, dim=1), (0, 0, 0, count - t * h * w))
 
 
@@ -108,13 +113,13 @@ class SoundStream(nn.Module):
     def __init__(self, config: AudioStreamConfig) -> None:
         super().__init__()
         self.config = config
-        images = config.video_width
-        audio = config.sound.width
+        video_width = config.video_width
+        audio_width = config.sound.width
         inner = config.bridge_width
         blocks = range(config.sound.attention_blocks)
         self.sound = HybridBackbone(config.sound)
-        self.look = nn.ModuleList([VideoToAudioBridge(audio, images, inner=inner) for _ in blocks])
-        self.listen = nn.ModuleList([AudioToVideoBridge(images, audio, inner=inner) for _ in blocks])
+        self.look = nn.ModuleList([VideoToAudioBridge(audio_width, video_width, inner=inner) for _ in blocks])
+        self.listen = nn.ModuleList([AudioToVideoBridge(video_width, audio_width, inner=inner) for _ in blocks])
 
     def forward(
         self,
@@ -146,7 +151,7 @@ class SoundStream(nn.Module):
         backbone: HybridBackbone,
         streams: Sequence[Tensor],
         shared_by_stream: Sequence[Shared],
-        moments: TimeAlignment,
+        alignment: TimeAlignment,
         self_attention_scales: Float[Tensor, "B K"] | None,
         joined: Float[Tensor, " B"] | None,
         hears: bool,
@@ -161,8 +166,8 @@ class SoundStream(nn.Module):
             x = backbone.relate(index, x, shared, self_attention_scales) if index else x
             if (beside := index - alone) >= 0:
                 s = self.sound.relate(beside, s, own, scales) if beside else s
-                seen = self.look[beside](x, shared.grid, moments)
-                x = x + weight * self.listen[beside](s, shared.grid, moments, count=x.shape[1]) if hears else x
+                seen = self.look[beside](x, shared.grid, alignment)
+                x = x + weight * self.listen[beside](s, shared.grid, alignment, count=x.shape[1]) if hears else x
                 s = s + weight * seen
         return backbone.convolve(x, shared), self.sound.convolve(s, own)
 
@@ -188,11 +193,11 @@ class SoundStream(nn.Module):
     ) -> Float[Tensor, "B L A"]:
         """Predict the audio for what `watch` returned of a backbone with this `patch`."""
         s, own = self.sound.begin(audio, context)
-        moments = TimeAlignment.of(tokens, audio)
+        alignment = TimeAlignment.of(tokens, audio)
         weight = 1.0 if joined is None else joined[:, None, None]
         for index, x in enumerate(seen):
             s = self.sound.relate(index, s, own)
-            s = s + weight * self.look[index](x, patch_grid(tokens.grid, patch), moments)
+            s = s + weight * self.look[index](x, patch_grid(tokens.grid, patch), alignment)
         return self.sound.end(self.sound.convolve(s, own), own)
 
 

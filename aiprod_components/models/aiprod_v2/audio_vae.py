@@ -14,8 +14,10 @@ from torch import Tensor, nn
 from aiprod_components.media.mel import log_mel, mel_filters
 from aiprod_components.models.configs import AudioVAEConfig
 
-STEREO_CHANNELS = 2  # stereo channels
-LOG_MEL_MEAN, LOG_MEL_SCALE = -8.0, 3.0  # mean and scale that normalize log-mel values, which lie between -11.5 (silence) and 0
+STEREO_CHANNELS = 2
+# These normalize log-mel values, which lie between -11.5 (silence) and 0.
+LOG_MEL_MEAN = -8.0
+LOG_MEL_SCALE = 3.0
 
 
 class ResidualBlock(nn.Module):
@@ -64,12 +66,15 @@ class AudioVAE(nn.Module):
 
     def posterior(self, spectrogram: Float[Tensor, "B 2 T bands"]) -> tuple[Float[Tensor, "B A L"], Float[Tensor, "B A L"]]:
         """Return mean and log variance. The number of frames is a multiple of the compression."""
-        frames = rearrange((spectrogram - LOG_MEL_MEAN) / LOG_MEL_SCALE, "b ears t bands -> b (ears bands) t")
+        frames = rearrange((spectrogram - LOG_MEL_MEAN) / LOG_MEL_SCALE, "b stereo t bands -> b (stereo bands) t")
         mu, logvar = self.encoder(frames).chunk(2, dim=1)
         return mu, logvar.clamp(-12, 4)
 
     def reconstruct(self, latents: Float[Tensor, "B A L"]) -> Float[Tensor, "B 2 T bands"]:
-        return rearrange(self.decoder(latents), "b (ears bands) t -> b ears t bands", ears=STEREO_CHANNELS) * LOG_MEL_SCALE + LOG_MEL_MEAN
+        return (
+            rearrange(self.decoder(latents), "b (stereo bands) t -> b stereo t bands", stereo=STEREO_CHANNELS) * LOG_MEL_SCALE
+            + LOG_MEL_MEAN
+        )
 
     def encode(self, spectrogram: Float[Tensor, "B 2 T bands"]) -> Float[Tensor, "B A L 1"]:
         """Return normalized latents."""

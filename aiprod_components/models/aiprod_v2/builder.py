@@ -27,7 +27,10 @@ NETWORKS: dict[str, Any] = {
 
 
 def load_network(config_class: Any, path: Path, *, narrowed: Layers | None = None) -> nn.Module:
-    """Load `path`.safetensors for inference. Raises CheckpointError naming the file and the way out."""
+    """Load `path`.safetensors for inference. Weights are FP32, except those of the layers that `narrowed` selects: BF16.
+
+    Raises CheckpointError, which names the file and the fix.
+    """
     return load_model(NETWORKS[config_class.network], config_class, path, narrowed=narrowed)
 
 

@@ -15,7 +15,7 @@ from torch import Tensor, nn
 from aiprod_components.models.configs import TextEncoderConfig
 
 EPSILON = 1e-6  # added to the mean square in the RMS norm
-# T5 learns one attention bias for each bucket of distances between tokens.  # number of buckets in each direction
+# T5 learns one attention bias for each bucket of distances between tokens.
 BUCKETS = 16  # buckets of relative positions, in each direction
 EXACT_DISTANCES = 8  # each distance below this has its own bucket; above it the buckets widen logarithmically
 MAX_DISTANCE = 128  # distances from this on share the last bucket

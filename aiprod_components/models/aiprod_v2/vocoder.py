@@ -16,12 +16,13 @@ from torch import Tensor, nn
 from aiprod_components.models.aiprod_v2.audio_vae import LOG_MEL_MEAN, LOG_MEL_SCALE, ResidualBlock
 from aiprod_components.models.configs import VocoderConfig
 
-ROUNDS, MOMENTUM = 12, 0.9  # Griffin-Lim's iterations and momentum
+GRIFFIN_LIM_ITERATIONS = 12
+GRIFFIN_LIM_MOMENTUM = 0.9
 MIN_LOG_MAGNITUDE = -9.0  # the lowest log magnitude that the network predicts usefully; anything below is silence
 
 
 class Vocoder(nn.Module):
-    """Turns log-mel spectrograms into waveforms. In shapes, `ears` are the stereo channels, and `bins` the STFT's frequencies."""
+    """Turns log-mel spectrograms into waveforms. In shapes, `stereo` is the audio channels, and `bins` the STFT's frequencies."""
 
     def __init__(self, config: VocoderConfig) -> None:
         super().__init__()
@@ -35,12 +36,12 @@ class Vocoder(nn.Module):
         """Return the logarithm of each frequency's magnitude."""
         return self.layers((spectrogram.transpose(1, 2) - LOG_MEL_MEAN) / LOG_MEL_SCALE) + MIN_LOG_MAGNITUDE / 2
 
-    def forward(self, spectrogram: Float[Tensor, "B ears T bands"]) -> Float[Tensor, "B ears N"]:
+    def forward(self, spectrogram: Float[Tensor, "B stereo T bands"]) -> Float[Tensor, "B stereo N"]:
         """Return `hop` samples for each frame of the spectrogram."""
-        logarithms = self.magnitudes(rearrange(spectrogram, "b ears t bands -> (b ears) t bands").float())
-        logarithms = F.pad(logarithms, (0, 1), mode="replicate")  # the frame at the very end
-        audio = self._audio(torch.where(logarithms > MIN_LOG_MAGNITUDE, logarithms.exp(), 0.0))
-        return rearrange(audio, "(b ears) n -> b ears n", ears=spectrogram.shape[1]).clamp(-1, 1)
+        log_magnitudes = self.magnitudes(rearrange(spectrogram, "b stereo t bands -> (b stereo) t bands").float())
+        log_magnitudes = F.pad(log_magnitudes, (0, 1), mode="replicate")  # the frame at the very end
+        audio = self._audio(torch.where(log_magnitudes > MIN_LOG_MAGNITUDE, log_magnitudes.exp(), 0.0))
+        return rearrange(audio, "(b stereo) n -> b stereo n", stereo=spectrogram.shape[1]).clamp(-1, 1)
 
     def _audio(self, magnitudes: Float[Tensor, "C bins T"]) -> Float[Tensor, "C N"]:
         hop = self.config.hop
@@ -49,10 +50,10 @@ class Vocoder(nn.Module):
         length = hop * (magnitudes.shape[2] - 1)
         waves = torch.polar(magnitudes, phases(magnitudes, turn=2 * math.pi * hop / window))
         before = torch.zeros_like(waves)
-        for _ in range(ROUNDS):
+        for _ in range(GRIFFIN_LIM_ITERATIONS):
             audio = torch.istft(waves, window, hop, window=shape, length=length)
             again = torch.stft(audio, window, hop, window=shape, pad_mode="reflect", return_complex=True)
-            ahead = again + MOMENTUM * (again - before)
+            ahead = again + GRIFFIN_LIM_MOMENTUM * (again - before)
             waves = magnitudes * ahead / ahead.abs().clamp(min=1e-8)
             before = again
         return torch.istft(waves, window, hop, window=shape, length=length)

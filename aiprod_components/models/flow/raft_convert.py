@@ -18,8 +18,9 @@ def convert_raft(source: Path, folder: Path) -> str:
     Returns the model's size: "raft_large" or "raft_small". Raises InvalidRequestError if the files exist already, and
     CheckpointError if `source` does not hold torchvision's RAFT.
     """
-    if taken := next((file for name in ("raft.safetensors", "raft.json") if (file := folder / name).exists()), None):
-        raise InvalidRequestError(f"{taken} is there already and stays as it is; name another folder, or remove it", field="folder")
+    for target in (folder / "raft.safetensors", folder / "raft.json"):
+        if target.exists():
+            raise InvalidRequestError(f"{target} is there already and stays as it is; name another folder, or remove it", field="folder")
     if not folder.absolute().parent.is_dir():
         raise InvalidRequestError(f"folder {folder.parent} does not exist; make it first", field="folder")
     size, network = read_raft(source)

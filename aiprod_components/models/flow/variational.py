@@ -16,16 +16,20 @@ SWEEPS = 16  # Jacobi iterations in each warp
 MOMENTUM = 1.85  # accelerates the Jacobi iterations; must be below 2
 # The weights of the energy's three terms. Gradients count more than colours, because they stay the same when the
 # light changes.
-COLOUR, GRADIENT, SMOOTHNESS = 0.25, 0.5, 0.45
-# Where the input flow is shorter than about `AT_REST` pixels, it is pulled to zero with the weight `REST`. Otherwise
+COLOUR_WEIGHT = 0.25
+GRADIENT_WEIGHT = 0.5
+SMOOTHNESS_WEIGHT = 0.45
+# Where the input flow is shorter than about `ZERO_FLOW_PIXELS` pixels, it is pulled to zero with the weight `ZERO_FLOW_WEIGHT`. Otherwise
 # a plain background would follow moving objects.
-REST, AT_REST = 0.3, 0.06
+ZERO_FLOW_WEIGHT = 0.3
+ZERO_FLOW_PIXELS = 0.06
 DAMPING = 0.001  # keeps the equations of plain areas solvable
-FAINT = 0.005  # image gradients below this are mostly noise (black to white is 1)
+NOISE_GRADIENT = 0.005  # image gradients below this are mostly noise (black to white is 1)
 # The scales of the robust penalties, in pixels: for the mismatch of the frames, and for the difference between
 # neighbouring flow vectors. Above its scale, a penalty grows more slowly than a square.
-MISMATCH, STEP = 1.0, 0.08
-EDGE = 0.1  # the image gradient at which the smoothness term has half its weight
+MISMATCH_SCALE = 1.0
+FLOW_DIFFERENCE_SCALE = 0.08
+EDGE_GRADIENT = 0.1  # the image gradient at which the smoothness term has half its weight
 
 Frames = Float[Tensor, "B 3 H W"]
 Flow = Float[Tensor, "B 2 H W"]
@@ -36,22 +40,22 @@ def refine_flow(first: Frames, second: Frames, flow: Flow, *, halvings: int = 0)
 
     The flow is first refined at `halvings` smaller scales, where larger errors can be corrected and an iteration reaches further.
     """
-    rest = REST * torch.exp(-flow.square().sum(dim=1, keepdim=True) / AT_REST**2)
-    return _refine(first, second, flow, rest, halvings=halvings)
+    zero_weight = ZERO_FLOW_WEIGHT * torch.exp(-flow.square().sum(dim=1, keepdim=True) / ZERO_FLOW_PIXELS**2)
+    return _refine(first, second, flow, zero_weight, halvings=halvings)
 
 
-def _refine(first: Frames, second: Frames, flow: Flow, rest: Float[Tensor, "B 1 H W"], *, halvings: int) -> Flow:
+def _refine(first: Frames, second: Frames, flow: Flow, zero_weight: Float[Tensor, "B 1 H W"], *, halvings: int) -> Flow:
     if halvings:
         small = F.avg_pool2d(flow, 2) / 2
-        better = _refine(F.avg_pool2d(first, 2), F.avg_pool2d(second, 2), small, F.avg_pool2d(rest, 2), halvings=halvings - 1)
+        better = _refine(F.avg_pool2d(first, 2), F.avg_pool2d(second, 2), small, F.avg_pool2d(zero_weight, 2), halvings=halvings - 1)
         flow = flow + 2 * F.interpolate(better - small, scale_factor=2, mode="bilinear")
     own = _channels(first)
-    ties = [SMOOTHNESS / (1 + first.diff(dim=dim).square().mean(dim=1, keepdim=True) / EDGE**2) for dim in (3, 2)]
+    ties = [SMOOTHNESS_WEIGHT / (1 + first.diff(dim=dim).square().mean(dim=1, keepdim=True) / EDGE_GRADIENT**2) for dim in (3, 2)]
     for _ in range(WARPS):
         warped, is_inside = _warp(second, flow)
         matrix, pull = _data_term(own, _channels(warped), is_inside)
-        across, down = (tie * _inverse_length(flow.diff(dim=dim), STEP) for tie, dim in zip(ties, (3, 2), strict=True))
-        flow = _solve(matrix, _times(matrix, flow) + pull + DAMPING * flow, across, down, held=rest + DAMPING, start=flow)
+        across, down = (tie * _inverse_length(flow.diff(dim=dim), FLOW_DIFFERENCE_SCALE) for tie, dim in zip(ties, (3, 2), strict=True))
+        flow = _solve(matrix, _times(matrix, flow) + pull + DAMPING * flow, across, down, held=zero_weight + DAMPING, start=flow)
     return flow
 
 
@@ -82,9 +86,9 @@ def _data_term(own: Tensor, warped: Tensor, is_inside: Tensor) -> tuple[Float[Te
     """Return each pixel's normal equations for the change of its flow: the symmetric matrix as xx, xy, yy, and the right side."""
     right, down = _gradient((own + warped) / 2)
     difference = own - warped
-    contrast = right.square() + down.square() + FAINT**2  # dividing by it measures a difference in pixels
-    term_weights = torch.tensor([COLOUR] * 3 + [GRADIENT] * 2, device=own.device).view(5, 1, 1)
-    weight = term_weights * is_inside * MISMATCH / (difference.square() + MISMATCH**2 * contrast)
+    contrast = right.square() + down.square() + NOISE_GRADIENT**2  # dividing by it measures a difference in pixels
+    term_weights = torch.tensor([COLOUR_WEIGHT] * 3 + [GRADIENT_WEIGHT] * 2, device=own.device).view(5, 1, 1)
+    weight = term_weights * is_inside * MISMATCH_SCALE / (difference.square() + MISMATCH_SCALE**2 * contrast)
     by_right, by_down = weight * right, weight * down
     matrix = [by_right * right, by_right * down, by_down * down]
     pull = [by_right * difference, by_down * difference]
@@ -115,5 +119,7 @@ def _solve(matrix: Tensor, pull: Flow, across: Tensor, down: Tensor, *, held: Te
     before = flow = start
     for sweep in range(SWEEPS):
         swept = _times(inverse, add_neighbours(pull.clone(), flow))
-        before, flow = flow, torch.lerp(before, swept, MOMENTUM) if sweep else swept
+        accelerated = torch.lerp(before, swept, MOMENTUM) if sweep else swept
+        before = flow
+        flow = accelerated
     return flow

@@ -20,7 +20,8 @@ from aiprod_components.models.text.tokenizer_files import read_tokenizer
 
 TURN_ENDS = ("<|im_end|>", "<|eot_id|>")  # end-of-turn tokens of chat models
 # The model is in a loop if its last LOOP_TOKENS tokens occur LOOP_REPEATS times. Small models never leave a loop.
-LOOP_TOKENS, LOOP_REPEATS = 12, 3
+LOOP_TOKENS = 12
+LOOP_REPEATS = 3
 
 
 @dataclass(frozen=True)
@@ -43,7 +44,9 @@ class _Float32Products(TorchFunctionMode):
     """
 
     def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
-        if func is F.linear and not kwargs and args[0].dtype == torch.bfloat16 and (args[0].is_cuda or args[0].shape[-2] > 1):
+        is_bfloat16_linear = func is F.linear and not kwargs and args[0].dtype == torch.bfloat16
+        # On a CPU, only inputs of several tokens are converted.
+        if is_bfloat16_linear and (args[0].is_cuda or args[0].shape[-2] > 1):
             return func(*(None if each is None else each.float() for each in args)).bfloat16()
         return func(*args, **(kwargs or {}))
 
@@ -150,5 +153,5 @@ def _is_looping(written: Int[Tensor, "L"]) -> bool:
 
 def _ids(*ends: int | Iterable[int] | None) -> list[int]:
     """Flatten token ids that a setting gives as one, several or none; without duplicates."""
-    lists = [[] if end is None else [end] if isinstance(end, int) else end for end in ends]
+    lists = [[end] if isinstance(end, int) else end for end in ends if end is not None]
     return list(dict.fromkeys(chain.from_iterable(lists)))

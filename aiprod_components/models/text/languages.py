@@ -27,7 +27,7 @@ KANA_FRACTION = 0.1
 # The min score per word at which a language counts as detected. A lower score may be chance, since related languages
 # share small words.
 EVIDENCE_PER_WORD = 0.2
-FOREIGN_LETTER = -2.0  # the score of each letter that the language does not have
+FOREIGN_LETTER_SCORE = -2.0  # the score of each letter that the language does not have
 
 
 @dataclass(frozen=True)
@@ -53,7 +53,7 @@ def find_script(text: str) -> str | None:
     kana = size.pop("KANA", 0)
     if kana > KANA_FRACTION * (kana + size["HAN"]):
         size["JAPANESE"] = kana + size.pop("HAN", 0)
-    return max(size, key=lambda script: size[script]) if +size else None
+    return max(size, key=lambda script: size[script]) if any(size.values()) else None
 
 
 def find_language(text: str) -> Language | None:
@@ -78,8 +78,11 @@ def _score(words: list[str], language: Language, rivals: list[Language]) -> floa
     score += sum(1 / sum(word in rival.words for rival in rivals) for word in words if word in language.words)
     score += sum(letter in language.characters for letter in letters)
     for letter in letters if language.letters else ():
-        writers = sum(letter in rival.letters for rival in rivals)
-        score += FOREIGN_LETTER if letter not in language.letters else 1 / writers if writers < len(rivals) else 0.0
+        languages_with_letter = sum(letter in rival.letters for rival in rivals)
+        if letter not in language.letters:
+            score += FOREIGN_LETTER_SCORE
+        elif languages_with_letter < len(rivals):  # a letter that all candidates have is no evidence
+            score += 1 / languages_with_letter
     return score
 
 

@@ -23,9 +23,11 @@ SENTENCE = re.compile(r".+?(?:[.!?।؟][\"”]?(?:\s+|$)|[。！？]\s*|$)")  #
 LABEL = re.compile(r"^(?:\d+[.)]\s|[-•#]+\s|(?:\w+ ){0,2}prompt\W*:)[\s*_\"“]*", re.IGNORECASE)  # a bullet, number or "Prompt:"
 # Matches English remarks that a language model addresses to its reader ("Sure", "I hope"), or copies from the
 # instruction.
-ASIDE = re.compile(r"\b(?:I|[Aa]s an AI|Hope|[Pp]rompts?|[Ss]orry|Sure|[Ll]et me)\b|<\w+>|^Style\b|[:：]$")
+REMARK = re.compile(r"\b(?:I|[Aa]s an AI|Hope|[Pp]rompts?|[Ss]orry|Sure|[Ll]et me)\b|<\w+>|^Style\b|[:：]$")
 MIN_OVERLAP = 0.5  # an answer with a smaller fraction of the prompt's words is off topic
-SAFETY = 0.9  # fraction of the byte limit that the instruction asks for, since a language model does not count its letters
+REQUESTED_LENGTH_FRACTION = (
+    0.9  # fraction of the byte limit that the instruction asks for, since a language model does not count its letters
+)
 
 
 def make_instruction(prompt: str, *, before: Sequence[str], max_bytes: int) -> str:
@@ -37,7 +39,7 @@ def make_instruction(prompt: str, *, before: Sequence[str], max_bytes: int) -> s
     language = find_language(prompt)
     line = _one_line(prompt)
     # Convert the byte limit to characters, at the prompt's own number of bytes per character.
-    characters = min(style["characters"], int(SAFETY * max_bytes * len(line) / max(len(line.encode()), 1)))
+    characters = min(style["characters"], int(REQUESTED_LENGTH_FRACTION * max_bytes * len(line) / max(len(line.encode()), 1)))
     wanted = style["language_unknown"] if language is None else style["language_known"].format(language=language.name)
     return (
         style["continue" if before else "enhance"]
@@ -59,13 +61,13 @@ def as_plain_text(instruction: str) -> str:
 
 def read_answer(answer: str, *, prompt: str) -> str:
     """Return the last line of an answer that has the guide's form, without markup; an empty string when there is none."""
-    lines = [line for text in answer.splitlines() if (line := text.strip(_MARKUP)) and "<rest>" not in line]  # which small models copy
+    stripped = (text.strip(_MARKUP) for text in answer.splitlines())
+    lines = [line for line in stripped if line and "<rest>" not in line]  # small models copy this placeholder from the instruction
     # Some models begin a new line after the style instead of writing a comma, so also try each line joined to the
     # next. The next line must be about the prompt, since other models write a remark there.
     joined = [f"{line.rstrip('.')}, {after}" if _is_about(prompt, after) else "" for line, after in pairwise(lines)]
-    found = [
-        match for line, both in zip_longest(lines, joined, fillvalue="") if (match := _form().fullmatch(line) or _form().fullmatch(both))
-    ]
+    matches = (_form().fullmatch(line) or _form().fullmatch(both) for line, both in zip_longest(lines, joined, fillvalue=""))
+    found = [match for match in matches if match]
     if not found:
         return ""
     label, style, rest = (part.strip(_MARKUP) for part in found[-1].groups())
@@ -79,8 +81,8 @@ def repair_answer(answer: str, *, prompt: str) -> str:
     """
     lines = (LABEL.sub("", line.strip(_MARKUP)) for line in answer.rpartition("</think>")[2].splitlines())
     sentences = (sentence.strip() for line in lines for sentence in SENTENCE.findall(line))
-    own = {*ASIDE.findall(prompt)}  # no remarks where the prompt has them: "World War I"
-    text = " ".join(dict.fromkeys(sentence for sentence in sentences if sentence and {*ASIDE.findall(sentence)} <= own))
+    own = {*REMARK.findall(prompt)}  # no remarks where the prompt has them: "World War I"
+    text = " ".join(dict.fromkeys(sentence for sentence in sentences if sentence and {*REMARK.findall(sentence)} <= own))
     is_spaced = find_script(prompt) in SPACED_SCRIPTS
     wanted, written = (_beginnings(each) if is_spaced else set(filter(str.isalpha, each)) for each in (prompt, text))
     if not wanted or written <= wanted or len(wanted & written) < MIN_OVERLAP * len(wanted):

@@ -13,11 +13,11 @@ def locate_tokenizer(tokenizer: str, folder: Path | None) -> str:
     """Resolve the `tokenizer` that a config in `folder` names. A path that begins with "./" is relative to that folder."""
     if folder is None or not tokenizer.startswith("./"):
         return tokenizer
-    beside = (folder / tokenizer).absolute()
+    in_folder = (folder / tokenizer).absolute()
     # Exception: a folder without model.json may name a tokenizer relative to the working directory, as its training
     # recipe did.
-    is_elsewhere = not beside.exists() and not (folder / "model.json").exists() and Path(tokenizer).is_dir()
-    return tokenizer if is_elsewhere else str(beside)
+    is_in_working_directory = not in_folder.exists() and not (folder / "model.json").exists() and Path(tokenizer).is_dir()
+    return tokenizer if is_in_working_directory else str(in_folder)
 
 
 def count_tokens(text: str, tokenizer: str) -> int:

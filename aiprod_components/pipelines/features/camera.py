@@ -13,7 +13,8 @@ from aiprod_components.lora.description import LoraFile
 CAMERAS = ("auto", "none", *CAMERA_MOVES)  # the values of the field `camera`
 STATIC = "static"  # the "move" of a camera that stands still
 # Punctuation that ends a sentence or a clause, in several scripts. A negation reaches only as far as its clause.
-SENTENCE_END, CLAUSE_END = re.compile(r"[.!?;。؟।]"), re.compile(r"[,、،]| but ")
+SENTENCE_END = re.compile(r"[.!?;。؟।]")
+CLAUSE_END = re.compile(r"[,、،]| but ")
 # Words that indicate a list, in which a negation carries on past a comma: "no pan, tilt or dolly in".
 LIST_WORDS = re.compile(r" (n?or|oder|noch|ou|ni|или|pans?|panning|tilts?|zooms?|zooming|dolly|jib|avoid|negative|without) |或")
 # A dolly and a jib are also objects, and Dolly is a name. So a phrase that begins with one of these words counts as a

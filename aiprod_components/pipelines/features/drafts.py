@@ -46,13 +46,13 @@ def sampled_step(plan: Plan) -> Step:
 
 def steps_shared_with_video(draft: Plan) -> tuple[Step, ...]:
     """Return the steps that a draft shares with its video. The others only decode the draft."""
-    # `showing` collects the steps that depend on the sampled step.
+    # `dependents` collects the steps that depend on the sampled step.
     sampled = sampled_step(draft).name
-    showing = set[str]()
+    dependents = set[str]()
     for step in draft.steps:
-        if sampled in step.inputs or not showing.isdisjoint(step.inputs):
-            showing.add(step.name)
-    return tuple(step for step in draft.steps if step.name not in showing)
+        if sampled in step.inputs or not dependents.isdisjoint(step.inputs):
+            dependents.add(step.name)
+    return tuple(step for step in draft.steps if step.name not in dependents)
 
 
 def draft_shape(draft: Plan) -> VideoShape:
@@ -69,7 +69,9 @@ def _cut(plan: Plan, sampled: Step, *, steps: int) -> Plan:
     """Return the plan that stops the step `sampled` after `steps` sampler steps and decodes the result, without unneeded steps."""
     call = cast(Denoise | Sample, sampled.call)
     video = cast(DecodeVideo, plan.steps[-1].call)
-    is_whole = steps == call.steps and not (isinstance(call, Sample) and call.high_steps is not None)  # which would yield no latents
+    # A call that hands over to a second transformer returns a sampler state instead of latents, so it is always paused.
+    hands_over = isinstance(call, Sample) and call.high_steps is not None
+    is_whole = steps == call.steps and not hands_over
     audio = _given_audio(plan, video) if call.video.num_frames == video.video.num_frames else None
     shown = DecodeVideo((Ref(sampled.name),), call.video, container=video.container, sound=audio)
     changed = {sampled.name: call if is_whole else Pause(call, steps), plan.output: shown}

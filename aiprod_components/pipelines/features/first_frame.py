@@ -16,7 +16,7 @@ from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.plan import Plan, begin_with
 from aiprod_components.values import InputImage
 
-FIELD = "first_frame_model"
+FIELD = "first_frame_model"  # the request field that names the image model
 PLACEHOLDER_IMAGE = InputImage(b"made by " + FIELD.encode())  # placeholder for the image while the video is planned
 
 
@@ -29,19 +29,19 @@ def plan_video(request: VideoRequest, *, family: Family, families: Mapping[str, 
     if not isinstance(request, FromImage) or (name := request.first_frame_model) is None:
         return request.plan(family)
     if request.image is not None:
-        raise InvalidRequestError(f"{FIELD} makes the picture that is given already; leave one of them out", field=FIELD)
+        raise InvalidRequestError(f"{FIELD} makes the image that is given already; leave one of them out", field=FIELD)
     if name not in families:
         raise InvalidRequestError(f"{FIELD} {name!r} is not served; the models are {', '.join(families)}", field=FIELD)
     if not can_generate_images(families[name]):
-        raise InvalidRequestError(f"{FIELD} {name} makes no pictures from text alone; name another model", field=FIELD)
+        raise InvalidRequestError(f"{FIELD} {name} makes no images from text alone; name another model", field=FIELD)
     # Plan the video as if the image had been uploaded, then put the image's plan before it in place of that upload.
-    rest = request.model_copy(update={FIELD: None, "image": FirstFrame(picture=PLACEHOLDER_IMAGE)}).plan(family)
+    video_plan = request.model_copy(update={FIELD: None, "image": FirstFrame(picture=PLACEHOLDER_IMAGE)}).plan(family)
     try:
-        still = _still(request, families[name]).plan(families[name])
+        image_plan = _image_request(request, families[name]).plan(families[name])
     except InvalidRequestError as error:
-        kind = LoraChangingError if isinstance(error, LoraChangingError) else InvalidRequestError
-        raise kind(f"{FIELD} {name} cannot make the first frame: {error.message}", field=FIELD) from error
-    return begin_with(rest, still, name=FIRST_FRAME_STEP, instead_of=PLACEHOLDER_IMAGE)
+        error_class = LoraChangingError if isinstance(error, LoraChangingError) else InvalidRequestError
+        raise error_class(f"{FIELD} {name} cannot make the first frame: {error.message}", field=FIELD) from error
+    return begin_with(video_plan, image_plan, name=FIRST_FRAME_STEP, instead_of=PLACEHOLDER_IMAGE)
 
 
 def can_generate_images(family: Family) -> bool:
@@ -50,7 +50,7 @@ def can_generate_images(family: Family) -> bool:
     return has_single_frames and not family.required_fields and issubclass(PIPELINES[default_pipeline(family)], WithFormat)
 
 
-def _still(request: FromImage, family: Family) -> VideoRequest:
+def _image_request(request: FromImage, family: Family) -> VideoRequest:
     """Return the request for an image with the video's prompt and seed, at the nearest size that the family supports."""
     fields = {"prompt": request.prompt, "seed": request.seed, "num_frames": 1, "width": request.width, "height": request.height}
     still = parse_request(fields, family=family)

@@ -11,7 +11,9 @@ from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.plan import Plan, Ref, Step, parts_of
 from aiprod_components.values import Footage, InputImage
 
-REQUEST_CHECK, VIDEO_CHECK = "check_request", "check_video"  # the names of the two checks' steps
+# The names of the two checks' steps.
+REQUEST_CHECK = "check_request"
+VIDEO_CHECK = "check_video"
 
 
 def with_moderation_checks(plan: Plan, request: VideoRequest, *, of_text: bool, of_images: bool) -> Plan:
@@ -27,7 +29,8 @@ def with_moderation_checks(plan: Plan, request: VideoRequest, *, of_text: bool, 
         steps.append(step)
         # Clients see the final video and the parts of a stream, which are the steps with `is_aside`.
         if of_images and request.has_images and (step.is_aside or step.name == plan.output):
-            steps.append(Step(f"check_{step.name}" if step.is_aside else VIDEO_CHECK, CheckFrames(Ref(step.name)), is_aside=True))
+            check_name = f"check_{step.name}" if step.is_aside else VIDEO_CHECK
+            steps.append(Step(check_name, CheckFrames(Ref(step.name)), is_aside=True))
     if prompts or uploads:
         first = Step(REQUEST_CHECK, CheckRequest(prompts, uploads, request.video.seconds), is_aside=True)
         steps = [first, *(replace(step, after=(REQUEST_CHECK,)) for step in steps)]

@@ -17,10 +17,10 @@ SAMPLERS = (None, "unipc", "euler", "dpmpp_2m", "gradient_estimation")
 
 def with_skips(plan: Plan, family: Family) -> Plan:
     """Return the plan with the forward passes of stage 1 marked that the family's MagCache tables allow it to skip."""
-    return replace(plan, steps=tuple(replace(step, call=_with_table(step.call, family)) for step in plan.steps))
+    return replace(plan, steps=tuple(replace(step, call=_with_best_skips(step.call, family)) for step in plan.steps))
 
 
-def _with_table(call: Call[Any], family: Family) -> Call[Any]:
+def _with_best_skips(call: Call[Any], family: Family) -> Call[Any]:
     """Return a sampling call with the skips of the best table, or any call unchanged if nothing can be skipped."""
     if not isinstance(call, Denoise | Sample) or skipping_error(call, family):
         return call
@@ -88,7 +88,8 @@ def _why_exact(call: Denoise | Sample, family: Family) -> str:
     if error := skipping_error(call, family):
         return error
     guided = guided_steps(call, family)
-    sampling = f"{len(guided)} steps {'with' if any(guided) else 'without'} guidance"
+    guidance = "with guidance" if any(guided) else "without guidance"
+    sampling = f"{len(guided)} steps {guidance}"
     if find_table(_tables_for(call, family), steps=len(guided), is_guided=any(guided)) is not None:
         return f"the table of magnitudes of {family.name} lets it skip no pass of {sampling}"
     return f"{family.name} has no table of magnitudes for {sampling}; its operator can make one with `aiprod calibrate`"

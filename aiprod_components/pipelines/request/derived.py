@@ -25,20 +25,22 @@ def extend_request(request: VideoRequest, *, prompt: str, num_frames: int, famil
     prompt.
     """
     if not request.has_images:
-        raise InvalidRequestError("extends: a sound file cannot be extended; ask for a longer one with the same seed", field="extends")
+        raise InvalidRequestError("extends: an audio file cannot be extended; ask for a longer one with the same seed", field="extends")
     if not isinstance(request, Chunked):
         raise InvalidRequestError(f"extends: a video of {request.pipeline} cannot be extended; ask for a longer one", field="extends")
     prompt = remix_request(request, prompt=prompt).prompt  # only to validate the prompt
     check_text(prompt, family=family, field="prompt")
-    more = num_frames - num_frames % family.grid.time
+    added_frames = num_frames - num_frames % family.grid.time
     max_added = family.limits.max_frames - request.num_frames
-    if not family.grid.time <= more <= max_added:
-        raise InvalidRequestError(_error_of(num_frames, max_added=max_added, request=request, family=family), field="num_frames")
-    longer = {"num_frames": request.num_frames + more, "extends": (*request.extends, request.num_frames), "output_format": "mp4"}
+    if not family.grid.time <= added_frames <= max_added:
+        raise InvalidRequestError(
+            _length_error_message(num_frames, max_added=max_added, request=request, family=family), field="num_frames"
+        )
+    longer = {"num_frames": request.num_frames + added_frames, "extends": (*request.extends, request.num_frames), "output_format": "mp4"}
     return request.model_copy(update=longer | {"next_prompts": (*request.chunk_prompts(family)[1:], prompt)})
 
 
-def _error_of(num_frames: int, *, max_added: int, request: VideoRequest, family: Family) -> str:
+def _length_error_message(num_frames: int, *, max_added: int, request: VideoRequest, family: Family) -> str:
     if max_added < family.grid.time:
         return f"num_frames: a video of {request.num_frames} frames is as long as {family.name} makes one, so none can be added"
     return f"num_frames must be {family.grid.time} to {max_added} more for a video of {request.num_frames} frames, got {num_frames}"

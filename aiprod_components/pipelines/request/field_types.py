@@ -24,7 +24,7 @@ from aiprod_components.calls import Guidance
 from aiprod_components.values import Footage, InputAudio, InputImage
 
 
-def _as(kind: type, what: str) -> Callable[[Any], Any]:
+def _require_type(kind: type, what: str) -> Callable[[Any], Any]:
     """Return a validator that accepts only instances of `kind`. Its error says that the value must be `what`."""
 
     def check(value: Any) -> Any:
@@ -65,10 +65,14 @@ class OneOf:
 IMAGE_SCHEMA = {"type": "string", "contentEncoding": "base64", "contentMediaType": "image/png"}
 FOOTAGE_SCHEMA = {"type": "string", "contentEncoding": "base64", "contentMediaType": "video/mp4"}
 AUDIO_SCHEMA = {"type": "string", "contentEncoding": "base64", "contentMediaType": "audio/wav"}
-ImageField = Annotated[InputImage, BeforeValidator(_as(InputImage, "a picture: PNG, JPEG or WebP bytes")), WithJsonSchema(IMAGE_SCHEMA)]
-FootageField = Annotated[Footage, BeforeValidator(_as(Footage, "a video: mp4, mov or webm bytes")), WithJsonSchema(FOOTAGE_SCHEMA)]
+ImageField = Annotated[
+    InputImage, BeforeValidator(_require_type(InputImage, "an image: PNG, JPEG or WebP bytes")), WithJsonSchema(IMAGE_SCHEMA)
+]
+FootageField = Annotated[
+    Footage, BeforeValidator(_require_type(Footage, "a video: mp4, mov or webm bytes")), WithJsonSchema(FOOTAGE_SCHEMA)
+]
 AudioField = Annotated[
-    InputAudio, BeforeValidator(_as(InputAudio, "a sound: wav, mp3, aac, flac, mp4 or webm bytes")), WithJsonSchema(AUDIO_SCHEMA)
+    InputAudio, BeforeValidator(_require_type(InputAudio, "audio: wav, mp3, aac, flac, mp4 or webm bytes")), WithJsonSchema(AUDIO_SCHEMA)
 ]
 Prompt = Annotated[str, Field(min_length=1), AfterValidator(_check_prompt)]
 FrameRate = Annotated[float, Field(ge=1, le=120, allow_inf_nan=False)]
@@ -86,7 +90,8 @@ UPSCALES: dict[float, tuple[int, int, str]] = {
 
 def _known_upscale(value: float) -> float:
     if value not in UPSCALES:
-        raise ValueError(f"must be one of {', '.join(f'{scale:g}' for scale in UPSCALES)}")
+        choices = ", ".join(f"{scale:g}" for scale in UPSCALES)
+        raise ValueError(f"must be one of {choices}")
     return value
 
 

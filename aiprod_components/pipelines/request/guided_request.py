@@ -150,8 +150,9 @@ class GuidedVideo(GuidedRequest, Chunked, frozen=True):
         super().check(family)
         silent = {"modality_guidance_scale": self.modality_guidance_scale != 1, "audio_guidance": self.audio_guidance != AudioGuidance()}
         if not family.makes_audio and (field := next((field for field, used in silent.items() if used), None)):
-            raise InvalidRequestError(f"{field} is for sound, and {family.name} makes none; leave it out", field=field)
-        if self.modality_direction != "both" and self.modality_guidance_scale == self.audio_guidance.modality_scale == 1:
+            raise InvalidRequestError(f"{field} is for audio, and {family.name} makes none; leave it out", field=field)
+        is_modality_guidance_off = self.modality_guidance_scale == self.audio_guidance.modality_scale == 1
+        if self.modality_direction != "both" and is_modality_guidance_off:
             message = "modality_direction needs modality_guidance_scale above 1; raise it or leave modality_direction out"
             raise InvalidRequestError(message, field="modality_direction")
         if self.audio_guidance.skip_scale and self.skip_guidance is None:

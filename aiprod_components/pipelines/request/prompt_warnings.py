@@ -46,7 +46,10 @@ def warn_of_syntax(text: str, *, field: str) -> Iterator[str]:
     """Yield a warning for each kind of another tool's syntax in a text."""
     if not MARKS.search(text):
         return
-    found = {way_out: match[0] for pattern, way_out in reversed(PATTERNS.items()) if (match := pattern.search(text))}
+    found: dict[str, str] = {}  # one matched text for each piece of advice; of several, that of the earliest pattern
+    for pattern, way_out in reversed(PATTERNS.items()):
+        if match := pattern.search(text):
+            found[way_out] = match[0]
     for way_out, written in found.items():
         yield f"{field}: {shown(written)} looks like another tool's syntax, but the model reads it as words; {way_out}"
 

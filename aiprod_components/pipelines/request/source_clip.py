@@ -46,11 +46,11 @@ def audio_warnings(footage: Footage, *, field: str = "reference_video") -> list[
     shape = probe_footage(footage)
     name = field.partition(".")[0]
     if shape.sound_tracks and not shape.sound_seconds:
-        return [Loss(f"{field}: its sound cannot be decoded, so it counts as silent; save the clip with AAC sound", field=name)]
+        return [Loss(f"{field}: its audio cannot be decoded, so it counts as silent; save the clip with AAC audio", field=name)]
     warnings: list[str] = []
     if shape.sound_tracks > 1:
-        tracks = f"only one of its {shape.sound_tracks} sound tracks is kept, the first that can be decoded; remove the others"
+        tracks = f"only one of its {shape.sound_tracks} audio tracks is kept, the first that can be decoded; remove the others"
         warnings.append(Loss(f"{field}: {tracks}", field=name))
     if shape.sound_channels > STEREO:
-        warnings.append(f"{field}: the {shape.sound_channels} channels of its sound are mixed down to stereo")
+        warnings.append(f"{field}: the {shape.sound_channels} channels of its audio are mixed down to stereo")
     return warnings

@@ -58,10 +58,10 @@ def load_request(record: dict[str, Any], *, media: Callable[[str], bytes], famil
         raise UnknownModelError(f"pipeline {shown(name)} is unknown; the pipelines are {', '.join(PIPELINES)}", field="pipeline")
     # Three missing fields do not get the family's defaults. A job without `camera` was made without camera LoRAs, and
     # its extensions must be too. A job without `acceleration` is exact. `keep_sound` is stored only if it is true.
-    own = PIPELINES[name].model_fields
-    unkept = {"keep_sound": False} if "keep_sound" in own else {}
-    fields = {"camera": "none", "acceleration": NO_ACCELERATION, **unkept, **_load(record, media)}
-    applicable = {field: value for field, value in fields.items() if field in own or field not in IGNORED_IF_INAPPLICABLE}
+    pipeline_fields = PIPELINES[name].model_fields
+    keep_sound_off = {"keep_sound": False} if "keep_sound" in pipeline_fields else {}
+    fields = {"camera": "none", "acceleration": NO_ACCELERATION, **keep_sound_off, **_load(record, media)}
+    applicable = {field: value for field, value in fields.items() if field in pipeline_fields or field not in IGNORED_IF_INAPPLICABLE}
     return with_defaults(name, applicable, family=family)
 
 

@@ -16,7 +16,8 @@ from aiprod_components.plan import PlanBuilder
 from aiprod_components.values import InputImage, Track, VideoShape
 
 IMAGES_PER_CHUNK = 4  # the number of images per chunk that `guide_by_images` makes
-MAX_TRACKS, MAX_POINTS = 16, 1000
+MAX_TRACKS = 16
+MAX_POINTS = 1000  # of one track
 
 Coordinate = Annotated[float, Field(allow_inf_nan=False)]
 # One track: its (frame, x, y) points.
@@ -34,7 +35,8 @@ def check_tracks(tracks: tuple[Track, ...], video: VideoShape) -> None:
                 if not 0 <= value <= maximum:
                     message = f"tracks.{number} leaves the video: {name} must be 0 to {maximum}, got {value:g}"
                     raise InvalidRequestError(message, field="tracks")
-        if twice := [frame for frame, times in Counter(frame for frame, _, _ in track).items() if times > 1]:
+        points_per_frame = Counter(frame for frame, _, _ in track)
+        if twice := [frame for frame, count in points_per_frame.items() if count > 1]:
             raise InvalidRequestError(f"tracks.{number} is in two places at frame {twice[0]}; give it one", field="tracks")
 
 
@@ -43,22 +45,22 @@ def guide_by_lines(steps: PlanBuilder, tracks: tuple[Track, ...], chunk: Chunk, 
 
     `size` is the shape of the drawn video.
     """
-    return Guide(steps.add(chunk.name("reference"), EncodeTracks(_within(tracks, chunk, size), size)), size, 0, strength)
+    return Guide(steps.add(chunk.name("reference"), EncodeTracks(_tracks_in_chunk(tracks, chunk, size), size)), size, 0, strength)
 
 
 def guide_by_images(
     steps: PlanBuilder, tracks: tuple[Track, ...], chunk: Chunk, size: VideoShape, *, picture: InputImage, strength: float
 ) -> tuple[Guide, ...]:
     """Return guides that need no LoRA: copies of the first frame `picture` in which the objects are moved along their tracks."""
-    here = _within(tracks, chunk, size)
+    chunk_tracks = _tracks_in_chunk(tracks, chunk, size)
     still = replace(size, num_frames=1)
     last = size.num_frames - 1
     frames = sorted({last * number // IMAGES_PER_CHUNK for number in range(1, IMAGES_PER_CHUNK + 1)} - {0})
-    calls = {frame: EncodeMoved(picture, here, frame, size.height, size.width) for frame in frames}
+    calls = {frame: EncodeMoved(picture, chunk_tracks, frame, size.height, size.width) for frame in frames}
     return tuple(Guide(steps.add(chunk.name(f"moved_to_{frame}"), call), still, frame, strength) for frame, call in calls.items())
 
 
-def _within(tracks: tuple[Track, ...], chunk: Chunk, size: VideoShape) -> tuple[Track, ...]:
+def _tracks_in_chunk(tracks: tuple[Track, ...], chunk: Chunk, size: VideoShape) -> tuple[Track, ...]:
     """Return the tracks in frames of a chunk and pixels of another size."""
     right, down = size.width / chunk.video.width, size.height / chunk.video.height
     return tuple(tuple((frame - chunk.start, x * right, y * down) for frame, x, y in track) for track in tracks)

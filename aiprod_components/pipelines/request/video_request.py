@@ -99,7 +99,7 @@ class VideoRequest(BaseModel, frozen=True):
         if cls.model_fields["pipeline"].default not in family.architecture.pipelines:
             return cls._pipeline_error(f"is not for {family.name}", hint="leave pipeline out, or name another model")
         if cls.needs_audio and not family.makes_audio:
-            return cls._pipeline_error(f"is for families with sound, and {family.name} has none", hint="name another model")
+            return cls._pipeline_error(f"is for families with audio, and {family.name} has none", hint="name another model")
         if cls.refines and (missing := family.missing_for(REFINING_STAGES)):
             return cls._pipeline_error(f"needs {missing}", hint="ti2vid_one_stage works without")
         return None

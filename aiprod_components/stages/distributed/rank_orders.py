@@ -1,6 +1,6 @@
 """Send a method call from rank 0 to all other ranks.
 
-The arguments' tensors are broadcast, which is faster than pickling them. Everything else is sent as an `RankCall`.
+The arguments' tensors are broadcast, which is faster than pickling them. Everything else is sent as a `RankCall`.
 """
 
 import io
@@ -32,21 +32,21 @@ class RankCall:
 def pack_rank_call(
     method: str, arguments: Arguments, *, number: int, is_eager: bool, device: torch.device
 ) -> tuple[RankCall, list[Tensor]]:
-    """Return the order to send, and the tensors to `broadcast`."""
+    """Return the `RankCall` to send, and the tensors to `broadcast`."""
     packed = io.BytesIO()
     pickler = _Pickler(packed)
     pickler.dump(arguments)
     # Always copy: an expanded scalar counts as contiguous, but cannot be viewed as bytes.
     tensors = [tensor.to(device, memory_format=torch.contiguous_format, copy=True) for tensor in pickler.tensors]
-    outlines = tuple((tensor.shape, tensor.dtype) for tensor in tensors)
-    return RankCall(method, packed.getvalue(), outlines, is_eager, number), tensors
+    tensor_specs = tuple((tensor.shape, tensor.dtype) for tensor in tensors)
+    return RankCall(method, packed.getvalue(), tensor_specs, is_eager, number), tensors
 
 
-def receive_arguments(order: RankCall, device: torch.device) -> Arguments:
-    """Take part in rank 0's broadcast, and return the order's arguments with their tensors."""
-    tensors = [torch.empty(shape, dtype=dtype, device=device) for shape, dtype in order.tensors]
+def receive_arguments(call: RankCall, device: torch.device) -> Arguments:
+    """Take part in rank 0's broadcast, and return the call's arguments with their tensors."""
+    tensors = [torch.empty(shape, dtype=dtype, device=device) for shape, dtype in call.tensors]
     broadcast(tensors)
-    return _Unpickler(io.BytesIO(order.arguments), tensors).load()
+    return _Unpickler(io.BytesIO(call.arguments), tensors).load()
 
 
 def broadcast(tensors: Sequence[Tensor]) -> None:

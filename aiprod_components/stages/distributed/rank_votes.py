@@ -32,7 +32,7 @@ def vote_ready(group: dist.ProcessGroup | None = None) -> None:
     Raises RankMemoryError or RankRefusalError if another rank has failed. No rank may allocate device memory between
     this call and the exchange. The vote runs on the CPU, so it does not wait for the device.
     """
-    _settle()
+    _make_promised_exchanges()
     if (worst := _vote(group, HEALTHY)) == OUT_OF_MEMORY:
         raise RankMemoryError("another rank ran out of device memory")
     if worst == REFUSES:
@@ -53,9 +53,9 @@ def all_to_all(group: dist.ProcessGroup, parts: Tensor, *, sent: list[int], rece
     # An exchange that was promised needs no vote. Any other gets one, which also covers the exchanges predicted after
     # it.
     elif not subgroup.exchanges.take(exchange):
-        following = subgroup.exchanges.predict_remaining(parts.device)
+        remaining = subgroup.exchanges.predict_remaining(parts.device)
         vote_ready(group)
-        subgroup.exchanges.promise(following)
+        subgroup.exchanges.promise(remaining)
     exchange.run(group, parts, out)
     return out
 
@@ -87,7 +87,7 @@ def _work_and_vote(subgroup: Subgroup, work: Callable[[], T]) -> T:
         is_full = has_allocator_refused(error)
         if not is_full and not isinstance(error, AiprodError):
             raise
-        _settle()
+        _make_promised_exchanges()
         if _vote(group, OUT_OF_MEMORY if is_full else REFUSES) == OUT_OF_MEMORY:
             raise RankMemoryError(str(error.__cause__ or error)) from error
         raise
@@ -108,7 +108,7 @@ def run_on_half_of_ranks(work: Callable[[], T]) -> T:
         raise HalfRefusalError(error.message) from None
 
 
-def _settle() -> None:
+def _make_promised_exchanges() -> None:
     """Make the exchanges that this rank has promised, for which the others may be waiting."""
     if (subgroup := computing_subgroup()) is not None:
         subgroup.exchanges.settle(subgroup.group)

@@ -128,4 +128,4 @@ def test_each_trainer_refuses_bfloat16_on_a_gpu_without_it(clips, tmp_path, monk
 
 def test_triton_is_not_tried_on_a_gtx_1070(monkeypatch):
     pretend_gtx_1070(monkeypatch)
-    assert modulated.find_error(torch.device("cuda"), torch.float32) == "Triton needs a card of compute capability 7.0 or later"
+    assert modulated.find_error(torch.device("cuda"), torch.float32) == "Triton needs a GPU of compute capability 7.0 or later"

@@ -66,7 +66,7 @@ def test_its_steps_are_planned_counted_and_found_again_as_the_other_models() -> 
     ("fields", "message"),
     [
         ({"first_frame_model": "dall"}, r"first_frame_model 'dall'.*miniature, painter-1.5, h3"),
-        ({"first_frame_model": "h3"}, "first_frame_model h3 makes no pictures"),
+        ({"first_frame_model": "h3"}, "first_frame_model h3 makes no images"),
         (
             {"first_frame_model": "painter-1.5", "image": {"picture": InputImage(b"")}},
             r"first_frame_model.*given already",

@@ -8,7 +8,7 @@ import torch
 from torch import Tensor
 
 from aiprod_components.calls import Guidance, Pass, Projection
-from aiprod_components.diffusion.guiders import bounded, combine, projected
+from aiprod_components.diffusion.guiders import combine, limit_rms, scale_parallel_part
 from tests.support.seeds import seeded as seeded
 
 PASSES: tuple[Pass, ...] = ("conditional", "unconditional", "perturbed")
@@ -113,12 +113,12 @@ def test_guidance_is_bounded_by_the_threshold_and_left_alone_below_it():
     difference = estimates("conditional")["conditional"]
     size = root_mean_square(difference)
     counted = torch.ones_like(difference)
-    shorter = bounded(difference, Projection(threshold=size / 4), counted=counted)
+    shorter = limit_rms(difference, Projection(threshold=size / 4), mask=counted)
     torch.testing.assert_close(shorter, difference / 4)
     assert root_mean_square(shorter) == pytest.approx(size / 4)
-    torch.testing.assert_close(bounded(difference, Projection(threshold=size * 1.01), counted=counted), difference)
-    torch.testing.assert_close(bounded(difference, Projection(threshold=0.0), counted=counted), difference)
-    torch.testing.assert_close(bounded(0 * difference, Projection(threshold=1.0), counted=counted), 0 * difference)
+    torch.testing.assert_close(limit_rms(difference, Projection(threshold=size * 1.01), mask=counted), difference)
+    torch.testing.assert_close(limit_rms(difference, Projection(threshold=0.0), mask=counted), difference)
+    torch.testing.assert_close(limit_rms(0 * difference, Projection(threshold=1.0), mask=counted), 0 * difference)
 
 
 def test_the_bound_holds_before_the_projection():
@@ -132,7 +132,7 @@ def test_the_bound_holds_before_the_projection():
 
 def test_nothing_is_parallel_to_nothing():
     difference = torch.ones(1, 4)
-    torch.testing.assert_close(projected(difference, torch.zeros(1, 4), parallel=0.0, counted=torch.ones(1, 4)), difference)
+    torch.testing.assert_close(scale_parallel_part(difference, torch.zeros(1, 4), parallel=0.0, mask=torch.ones(1, 4)), difference)
 
 
 def test_momentum_runs_over_the_steps():

@@ -62,7 +62,7 @@ def test_an_audio_is_made_anew_with_other_words_and_is_not_carried_on():
     request = parse_request({"prompt": "rain", "pipeline": "text_to_audio", "seed": 5}, family=SOUNDING)
     other = remix_request(request, prompt="thunder")
     assert (other.pipeline, other.prompt, other.seed) == ("text_to_audio", "thunder", 5)
-    with pytest.raises(InvalidRequestError, match="sound file cannot be extended"):
+    with pytest.raises(InvalidRequestError, match="audio file cannot be extended"):
         extend_request(request, prompt="thunder", num_frames=24, family=SOUNDING)
 
 

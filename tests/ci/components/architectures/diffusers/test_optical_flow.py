@@ -28,7 +28,7 @@ def test_a_model_for_videos_finds_a_pan_and_one_for_images_refuses(name, folder_
     served = Served(folder_of(name))
     if served.frames == 1:
         assert "optical_flow" not in stages_of(served.family)
-        with pytest.raises(InvalidRequestError, match="makes pictures; name another model"):
+        with pytest.raises(InvalidRequestError, match="makes images; name another model"):
             served.read(**ASKED)
         return
     assert served.reader.schemas["it", "optical_flow"]["required"] == ["reference_video"]

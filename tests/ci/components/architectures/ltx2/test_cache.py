@@ -98,7 +98,7 @@ def test_a_pass_that_skips_the_first_blocks_attention_is_held_against_its_own_ki
     assert same(plain.run(**fields), some.run(**fields))
     (state,) = some.step(some.start(**fields))
     assert state.sampling.guidance.stg_blocks == (0,)
-    first = {kind: computed.changed[0] for kind, computed in state.block_cache.items()}
+    first = {kind: computed.first_block[0] for kind, computed in state.block_cache.items()}
     assert first.keys() == {*KINDS} and not torch.equal(first["perturbed"], first["conditional"])
 
 
@@ -144,7 +144,9 @@ def near(one: JointState, other: JointState) -> bool:
 
 
 def own_memory(state: JointState) -> bool:
-    tensors = [tensor for computed in state.block_cache.values() for part in (computed.changed, computed.added) for tensor in part]
+    tensors = [
+        tensor for computed in state.block_cache.values() for part in (computed.first_block, computed.other_blocks) for tensor in part
+    ]
     return all(tensor.untyped_storage().nbytes() == tensor.numel() * tensor.element_size() for tensor in tensors)
 
 

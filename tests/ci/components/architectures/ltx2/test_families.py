@@ -259,7 +259,7 @@ def test_what_is_just_within_the_limits_is_planned(fields: dict[str, Any], folde
 )
 def test_guidance_of_audio_is_refused_where_there_is_none(field: str, value: object):
     message, at = refusal(make_family("miniature").without_audio(), **{field: value})
-    assert (message, at) == (f"{field} is for sound, and miniature makes none; leave it out", field)
+    assert (message, at) == (f"{field} is for audio, and miniature makes none; leave it out", field)
 
 
 def test_skip_guidance_is_refused_where_no_block_can_be_skipped(folder_of: FolderOf):

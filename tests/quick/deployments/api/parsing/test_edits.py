@@ -133,7 +133,7 @@ def test_the_finished_video_has_the_tone_of_the_clip(codec, layout):
     [
         ({"sounds": ["wavpack"]}, RETAKE, "cannot be decoded"),
         ({"sounds": ["wavpack"]}, MASKED, "cannot be decoded"),
-        ({"sounds": ["ac3", "mp2"]}, RETAKE, "2 sound tracks"),
+        ({"sounds": ["ac3", "mp2"]}, RETAKE, "2 audio tracks"),
         ({"sounds": ["wavpack"]}, {"is_edit": True}, "cannot be decoded"),
     ],
 )
