@@ -60,39 +60,39 @@ def make_family(name: str, **args: Any) -> Family:
 
     Raises UnknownModelError naming the known families, CheckpointError for weights that cannot be served, and ConfigError for options.
     """
-    given = pin_names(name, args)
-    architecture = _architecture_for(name, given)
-    options = architecture.options(**{key: value for key, value in given.items() if key not in COMMON_ARGS})
-    encoding = Encoding(**{key: given[key] for key in ENCODING_ARGS if key in given})
-    weights = given.get("weights")
+    set_args = pin_names(name, args)
+    architecture = _architecture_for(name, set_args)
+    options = architecture.options(**{key: value for key, value in set_args.items() if key not in COMMON_ARGS})
+    encoding = Encoding(**{key: set_args[key] for key in ENCODING_ARGS if key in set_args})
+    weights = set_args.get("weights")
     with nullcontext() if weights is None else copy_errors(Path(weights)):
         family = architecture.make.load()(name, weights, options)
     # `unsupported_fields` has an error message for each request field that the model does not support.
-    if "loras" in given and (way_out := family.unsupported_fields.get("loras")):
-        raise ConfigError(f"model {way_out}")
-    if "reward" in given and "reward" not in architecture.stages:
+    if "loras" in set_args and (reason := family.unsupported_fields.get("loras")):
+        raise ConfigError(f"model {reason}")
+    if "reward" in set_args and "reward" not in architecture.stages:
         raise ConfigError(f"reward chooses between drafts, and {name} makes none; leave it out")
-    family = _with_helpers(replace(family, watermark=given.get("watermark"), encoding=encoding), given)
-    family = replace(family, **{key: given[key] for key in LORA_BUDGET_ARGS if key in given})
-    family = _with_flow(family, given.get("flow_estimator"))
-    family = _with_acceleration(family, given)
+    family = _with_helpers(replace(family, watermark=set_args.get("watermark"), encoding=encoding), set_args)
+    family = replace(family, **{key: set_args[key] for key in LORA_BUDGET_ARGS if key in set_args})
+    family = _with_flow(family, set_args.get("flow_estimator"))
+    family = _with_acceleration(family, set_args)
     missing = family.missing_for(REFINING_STAGES)
     warnings = [family.warning, f"pipelines that refine are off: they need {missing}" if missing else None]
-    warnings += [_replaced_loras(family), _large_cache(given.get("cache", 0.0))]
+    warnings += [_replaced_loras(family), _large_cache(set_args.get("cache", 0.0))]
     return replace(family, warning="; ".join(filter(None, warnings)) or None)
 
 
 def _with_helpers(family: Family, given: Mapping[str, Any]) -> Family:
     """Add the folders of LoRAs and helper models to a family. For those on the hub, fetch only configs and headers."""
     folders = dict[str, Path]()
-    named = dict(family.hub_names)
+    hub_names = dict(family.hub_names)
     for arg in (arg for arg in ("loras", *HELPER_MODEL_STAGES) if arg in given):
         if (name := find_name(given[arg])) is None:
             folders[arg] = Path(given[arg])
             continue
         folders[arg], files = fetch_headers(name) if arg == "loras" else (fetch_model(name, with_weights=False), {})
-        named |= {folders[arg]: name, **files}
-    return replace(family, hub_names=named, lora_folder=folders.pop("loras", None), **folders)
+        hub_names |= {folders[arg]: name, **files}
+    return replace(family, hub_names=hub_names, lora_folder=folders.pop("loras", None), **folders)
 
 
 def _with_acceleration(family: Family, given: Mapping[str, Any]) -> Family:
@@ -149,12 +149,12 @@ def pin_names(name: str, args: Mapping[str, Any]) -> dict[str, Any]:
 
     Weights of the catalogue bring the parts that are published apart from them.
     """
-    given = {key: value for key, value in args.items() if value is not None}
-    if name in CATALOGUE and "weights" not in given and not any(each.recognizes(given) for each in ARCHITECTURES.values()):
-        given["weights"] = CATALOGUE[name].repository
-    given |= {key: pinned(or_default(given[key], part=key)) for key in HUB_ARGS if key in given}
-    parts = published.args if (published := _published(given)) else {}
-    return given | {key: pinned(part) for key, part in parts.items() if key not in given}
+    set_args = {key: value for key, value in args.items() if value is not None}
+    if name in CATALOGUE and "weights" not in set_args and not any(each.recognizes(set_args) for each in ARCHITECTURES.values()):
+        set_args["weights"] = CATALOGUE[name].repository
+    set_args |= {key: pinned(or_default(set_args[key], part=key)) for key in HUB_ARGS if key in set_args}
+    parts = published.args if (published := _published(set_args)) else {}
+    return set_args | {key: pinned(part) for key, part in parts.items() if key not in set_args}
 
 
 def _published(given: Mapping[str, Any]) -> PublishedModel | None:
@@ -165,8 +165,8 @@ def _published(given: Mapping[str, Any]) -> PublishedModel | None:
 
 def name_family(weights: str) -> str:
     """Return the default name of a folder's model, or of one on the hub. Raises CheckpointError."""
-    named = find_name(weights)
-    if short := named and short_name(named.repository):
+    hub_names = find_name(weights)
+    if short := hub_names and short_name(hub_names.repository):
         return short
     claiming = (each for each in ARCHITECTURES.values() if each.recognizes({"weights": weights}))
     architecture = next(claiming, None)
@@ -175,8 +175,8 @@ def name_family(weights: str) -> str:
 
 def name_after_folder(weights: str) -> str:
     """Make a model's name from that of its folder or repository. Raises CheckpointError."""
-    named = find_name(weights)
-    title = title_of(Path(weights) if named is None else named.local_path)
+    hub_names = find_name(weights)
+    title = title_of(Path(weights) if hub_names is None else hub_names.local_path)
     name = re.sub(r"[^a-z0-9._]+", "-", title.lower()).removesuffix("-diffusers").strip("-._")[:63]
     return name or "model"
 
@@ -189,8 +189,8 @@ def family_without_weights(name: str, *, hint: str = "", options: Mapping[str, A
     describe = FAMILIES[name].without_weights if name in FAMILIES else None
     if describe is None:
         return None
-    given = {key: value for key, value in (options or {}).items() if value is not None}
-    return _with_acceleration(_with_flow(describe.load()(hint, given)), given)
+    set_args = {key: value for key, value in (options or {}).items() if value is not None}
+    return _with_acceleration(_with_flow(describe.load()(hint, set_args)), set_args)
 
 
 def _architecture_for(name: str, given: Mapping[str, Any]) -> Architecture[Family]:

@@ -43,5 +43,5 @@ def _normalize_phrase(phrase: str) -> str:
 def normalize_text(text: str) -> str:
     """Normalize a text: fold its case, drop hyphens, and put spaces around each word and punctuation mark."""
     plain = re.sub(r"[_-]", " ", unicodedata.normalize("NFKC", text).casefold().replace("i\u0307", "i"))
-    apart = "".join(each if unicodedata.category(each)[0] in "LMN" else f" {each} " for each in plain)
-    return f" {' '.join(apart.split())} "
+    separated = "".join(each if unicodedata.category(each)[0] in "LMN" else f" {each} " for each in plain)
+    return f" {' '.join(separated.split())} "

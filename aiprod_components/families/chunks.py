@@ -49,8 +49,8 @@ class Chaining:
 
 def _equal_spans(begin: int, end: int, *, count: int, overlap: int, time: int) -> list[tuple[int, int]]:
     """Cover frames with `count` chunks that differ by one latent frame at most, the longer ones first."""
-    added, longer = divmod((end - begin - overlap) // time, max(count, 1))
-    starts = [begin + time * (index * added + min(index, longer)) for index in range(count)]
+    latents_per_chunk, longer_chunks = divmod((end - begin - overlap) // time, max(count, 1))
+    starts = [begin + time * (index * latents_per_chunk + min(index, longer_chunks)) for index in range(count)]
     ends = [*(start + overlap for start in starts[1:]), end]
     return list(zip(starts, ends, strict=False))
 

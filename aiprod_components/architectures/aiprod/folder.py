@@ -30,8 +30,8 @@ def fetch_weights(weights: str) -> Path:
     # subfolders, and a README.
     if MODEL_FILE in name.sizes:
         patterns = (*LORA_FILES, *TOKENIZER_FILES)
-        below = [file for file in name.sizes if file.count("/") == 1]
-        name.fetch([file for file in below if any(map(PurePosixPath(file).match, patterns))])
+        nested_files = [file for file in name.sizes if file.count("/") == 1]
+        name.fetch([file for file in nested_files if any(map(PurePosixPath(file).match, patterns))])
         name.fetch_notes(["README.md"])
     return fetch_model(name)
 

@@ -17,8 +17,8 @@ DIFFUSERS_INDEX_FILES = {INDEX, MODULAR_INDEX}  # index files that mark a diffus
 
 def is_aiprod_model(weights: str) -> bool:
     """Return whether `weights`, a folder or a name on the hub, is an AIPROD v2 model. Downloads no file. Raises CheckpointError."""
-    marks = _find_marker_files(weights)
-    return bool(marks) and marks.isdisjoint(DIFFUSERS_INDEX_FILES)
+    markers = _find_marker_files(weights)
+    return bool(markers) and markers.isdisjoint(DIFFUSERS_INDEX_FILES)
 
 
 def default_name(weights: str) -> str | None:
@@ -28,8 +28,8 @@ def default_name(weights: str) -> str | None:
 
 def check_layout(name: str, weights: str) -> None:
     """Raise CheckpointError if a built-in name of AIPROD v2 is given to a model of diffusers."""
-    marks = _find_marker_files(weights)
-    if marks and marks <= DIFFUSERS_INDEX_FILES:
+    markers = _find_marker_files(weights)
+    if markers and markers <= DIFFUSERS_INDEX_FILES:
         problem = f"name {name} is kept for AIPROD v2, and {weights} holds another architecture"
         raise CheckpointError(f"{problem}; give the model a name of its own")
 
@@ -39,10 +39,10 @@ def _find_marker_files(weights: str) -> set[str]:
     if weights == RANDOM_WEIGHTS:
         return set()
     # The models of the built-in catalogue are all in diffusers' layout. A name may end in `@REVISION`.
-    is_listed = weights.partition("@")[0] in CATALOGUE or short_name(weights)
-    if is_listed and is_named(weights):
+    is_in_catalogue = weights.partition("@")[0] in CATALOGUE or short_name(weights)
+    if is_in_catalogue and is_named(weights):
         return {INDEX}  # known without asking the hub
-    marks = {MODEL_FILE, DENOISER_CONFIG, *DIFFUSERS_INDEX_FILES}
+    markers = {MODEL_FILE, DENOISER_CONFIG, *DIFFUSERS_INDEX_FILES}
     if (name := find_name(weights)) is not None:
-        return marks.intersection(name.sizes)  # `sizes` is keyed by the repository's file names
-    return {file for file in marks if os.path.lexists(Path(weights, file))}
+        return markers.intersection(name.sizes)  # `sizes` is keyed by the repository's file names
+    return {file for file in markers if os.path.lexists(Path(weights, file))}

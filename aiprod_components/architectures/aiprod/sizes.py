@@ -65,8 +65,8 @@ def make(name: str, weights: str | None, options: BackboneOptions) -> Family:
     # The miniature's kernels are too small to gain from bfloat16.
     if options.precision == AUTO and (is_miniature or options.reference):
         options = options.changed(precision="float32")
-    describe = _miniature if is_miniature else _full_size
-    family = replace(describe(weights, options), name=name)
+    build = _miniature if is_miniature else _full_size
+    family = replace(build(weights, options), name=name)
     _check_optional(family)
     return _with_audio(family)
 

@@ -71,18 +71,18 @@ class VAEEncoder:
     def prepare(self, call: _Call, progress: Progress) -> _Prepared:
         if isinstance(call, EncodeImage):
             image = as_image(call.picture)
-            whole = self._images.get(image.digest, partial(read_whole_image, image))
-            fitted = fit_image(Image.fromarray(whole), height=call.height, width=call.width)
+            original = self._images.get(image.digest, partial(read_whole_image, image))
+            fitted = fit_image(Image.fromarray(original), height=call.height, width=call.width)
             return PreparedImage(torch.from_numpy(np.array(fitted)[None, None]))
         return prepare_frames(call, progress, family=self._family) if isinstance(call, FramesCall) else call
 
     @torch.inference_mode()
     def run(self, call: _Call, progress: Progress) -> Latents:
-        seen = None  # a coarse summary of an input image, which the quality check compares with the video's first frame
+        colour_grid = None  # a coarse summary of an input image, which the quality check compares with the video's first frame
         match prepared := self.prepare(call, progress):
             case PreparedImage():
                 latents = self._encode(prepared.pixels, watch=lambda: None)
-                seen = cells_of(prepared.pixels[0])[0]
+                colour_grid = cells_of(prepared.pixels[0])[0]
             case PreparedFrames():
                 pixels = apply_estimators(prepared, progress, family=self._family, device=self._device)
                 latents = self._encode(pixels, watch=lambda: progress.advance(0, 1))
@@ -91,7 +91,7 @@ class VAEEncoder:
             case EncodeDecodedTail():
                 latents = self._compress(cast(DecodedClip, prepared.clip).tail.to(self._device))
         progress.advance(1, 1)
-        return Latents(latents.cpu(), picture=seen)
+        return Latents(latents.cpu(), picture=colour_grid)
 
     def _tail(self, call: EncodeTail) -> Tensor:
         """Decode the last frames of a clip, and encode them as a clip of their own."""

@@ -24,16 +24,16 @@ def warn_of_request(family: Family, request: VideoRequest, plan: Plan) -> list[s
         return []
     encoded = [step.call.picture for step in plan.steps if isinstance(step.call, EncodeImage)]
     images = [image for image in encoded if isinstance(image, InputImage)]
-    scene = _input_video_of(request)
+    input_video = _input_video_of(request)
     prompts = list(request.prompts) if any(isinstance(step.call, EncodePrompt) for step in plan.steps) else []
     # Whether a camera LoRA has to move the camera, with no input video to follow.
-    is_filmed = request.has_images and scene is None and _moves_camera(request, family)
+    needs_camera_move = request.has_images and input_video is None and _moves_camera(request, family)
     has_media = bool(images) or isinstance(request, Retake | ICLora)
     warnings = (
         warn_of_prompts(prompts, loras=[lora.name for lora in request.loras] if isinstance(request, WithLoras) else []),
         warn_of_images(images),
-        None if scene is None else warn_of_footage(scene),
-        warn_of_camera(request.prompt, is_given_plain=is_plain(images[0]) if images else None) if is_filmed else None,
+        None if input_video is None else warn_of_footage(input_video),
+        warn_of_camera(request.prompt, is_given_plain=is_plain(images[0]) if images else None) if needs_camera_move else None,
         warn_of_draft(without_pause(plan), video=request.video, sides=request.sides(family), has_media=has_media),
     )
     return list(filter(None, warnings))

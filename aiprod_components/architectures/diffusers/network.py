@@ -117,11 +117,11 @@ class Transformers:
     def predict(self, passes: Sequence[PassRequest]) -> list[Predicted]:
         """Compute the passes of one step of requests that skip alike. Where the model can, the same pass of all is one batch."""
         batches: dict[Hashable, list[int]] = {}
-        joins = (
+        can_batch = (
             self._family.transformer_layout.can_batch and not self._family.options.cache
         )  # else requests would decide together what to skip
         for index, request in enumerate(passes):
-            batches.setdefault((request.transformer, request.number) if joins else index, []).append(index)
+            batches.setdefault((request.transformer, request.number) if can_batch else index, []).append(index)
         joined = [_join([passes[index] for index in indices]) for indices in batches.values()]
         subgroup = computing_subgroup()
         with plain_forms(self._family.options.reference):

@@ -50,9 +50,9 @@ def load_part(family: DiffusersFamily, name: str) -> Any:
     path = family.part(name)
     if name.startswith("tokenizer"):
         return load_tokenizer(path)
-    kind = _class_of(family, name)
+    part_class = _class_of(family, name)
     if not family.has_weights(name):
-        return kind.from_pretrained(path, local_files_only=True)
+        return part_class.from_pretrained(path, local_files_only=True)
     return family.load(name, conversion=Conversion(family.options.precision) if name.startswith(QUANTIZED_PARTS) else None)
 
 
@@ -66,10 +66,10 @@ def _outline(family: DiffusersFamily, name: str, device: torch.device) -> Any:
         return None if name.startswith("tokenizer") else load_part(family, name)
     if family.parts[name][0] == "transformers":
         return None
-    kind = _class_of(family, name)
+    part_class = _class_of(family, name)
     dtype = family.dtype_of(name)
     with torch.device("meta"):
-        network: nn.Module = build_from_config(kind, family.part(name))
+        network: nn.Module = build_from_config(part_class, family.part(name))
     for module in network.modules():
         for key, weight in list(module.named_parameters(recurse=False)):
             number = torch.zeros((), dtype=dtype, device=device).expand(weight.shape)
@@ -82,7 +82,9 @@ def _outline(family: DiffusersFamily, name: str, device: torch.device) -> Any:
 
 
 def _class_of(family: DiffusersFamily, name: str) -> Any:
-    library, kind = family.parts[name]
-    if (found := getattr(import_module(library), kind, None)) is None:
-        raise CheckpointError(f"{family.folder / INDEX} has {name} as {kind}, which this version of {library} does not have; update it")
+    library, part_class = family.parts[name]
+    if (found := getattr(import_module(library), part_class, None)) is None:
+        raise CheckpointError(
+            f"{family.folder / INDEX} has {name} as {part_class}, which this version of {library} does not have; update it"
+        )
     return found

@@ -81,13 +81,13 @@ class PartialPipeline:
     def encode_prompt(self, prompt: str, *, negative_prompt: str | None) -> list[Any]:
         """Return all that the pipeline's `encode_prompt` returns, in the order of its calls: some pipelines call it twice."""
         kind = self._family.kind
-        made = list[Any]()
+        recorded = list[Any]()
         scale = UNGUIDED_SCALE if negative_prompt is None else GUIDED_SCALE
         pipeline = self._make((kind.text or kind.pipeline).name, scale=scale)
-        _record(pipeline, "encode_prompt", made)
+        _record(pipeline, "encode_prompt", recorded)
         take_over(pipeline.scheduler, "set_timesteps", stop)
         run(pipeline, self._arguments(self._family.video, scale=scale, prompt=prompt, negative_prompt=negative_prompt))
-        return made
+        return recorded
 
     def encode_image(
         self, video: VideoShape, prompt: list[Any], given: Arguments, processed: Mapping[str, Iterable[Tensor]]
@@ -98,7 +98,7 @@ class PartialPipeline:
         """
         assert self._family.kind.image_pipeline is not None, "requests with a picture are refused"
         pipeline = self._make(self._family.kind.image_pipeline.name, scale=UNGUIDED_SCALE)
-        made = EncodedImage({}, [])
+        recorded = EncodedImage({}, [])
         _play(pipeline, "encode_prompt", prompt)
         for method, results in processed.items():
             _play(pipeline.video_processor, method, results)
@@ -108,19 +108,19 @@ class PartialPipeline:
             take_over(pipeline, "encode_image", lambda images, device: see(images[0], device))
         for name in ("encode_image", *VACE_METHODS):
             if hasattr(pipeline, name):
-                _record(pipeline, name, made.results.setdefault(name, []))
+                _record(pipeline, name, recorded.results.setdefault(name, []))
         encode = pipeline.vae.encode
 
         def record(*args: Any, **kwargs: Any) -> Any:
             encoded = encode(*args, **kwargs)
-            made.latents.append(encoded.latent_dist.parameters)
+            recorded.latents.append(encoded.latent_dist.parameters)
             return encoded
 
         if not self._family.always_encodes:
             pipeline.vae.encode = record
         pipeline.progress_bar = stop
         run(pipeline, self._arguments(video, scale=UNGUIDED_SCALE, **given))
-        return made
+        return recorded
 
     def sampler(self, call: Sample, *, generator: torch.Generator, stand_in: Callable[[str, Any], Any]) -> tuple[Any, Arguments]:
         """Return the pipeline that samples a call, and its arguments. It calls what `stand_in` makes of each transformer and its name."""

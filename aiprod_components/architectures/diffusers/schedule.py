@@ -18,9 +18,9 @@ def noise_levels(schedule: Schedule, *, steps: int, own_shift: float | None) -> 
     """
     if schedule.sigmas is not None:
         return np.array(schedule.sigmas[:-1])
-    even = np.linspace(1, 1 / steps, steps)
+    unshifted = np.linspace(1, 1 / steps, steps)
     shift = schedule.flow_shift or own_shift or 1.0
-    return shift * even / (1 + (shift - 1) * even)
+    return shift * unshifted / (1 + (shift - 1) * unshifted)
 
 
 def make_scheduler(own: Any, schedule: Schedule, *, steps: int) -> Any:

@@ -34,9 +34,9 @@ def shard_tokens(transformer: Any, group: dist.ProcessGroup) -> Shards:
     From then on, all computing ranks must call it with the same keyword arguments, and each gets the whole result. The number of ranks must
     divide the number of attention heads.
     """
-    if (known := getattr(transformer, "token_shards", None)) is not None:  # hooked already, by a stage that then failed to load
-        known.group = group
-        return known
+    if (existing := getattr(transformer, "token_shards", None)) is not None:  # hooked already, by a stage that then failed to load
+        existing.group = group
+        return existing
     transformer.token_shards = shards = Shards(group)
     patch = transformer.config.patch_size
 

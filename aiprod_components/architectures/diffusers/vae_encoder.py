@@ -73,8 +73,8 @@ class DiffusersVAEEncoder:
 
     def prepared_bytes(self, call: EncodeFirstFrame) -> int:
         """Estimate the RAM that `prepare` takes: RGB frames as uint8, and reference images as FP32."""
-        given = [each for each in (call.picture, call.last, call.footage, call.mask) if each is not None]
-        frames = sum(call.video.num_frames if isinstance(each, Footage) else 1 for each in given)
+        media = [each for each in (call.picture, call.last, call.footage, call.mask) if each is not None]
+        frames = sum(call.video.num_frames if isinstance(each, Footage) else 1 for each in media)
         references = FLOAT32_BYTES * sum(map(guess_pixels, call.references))
         return 3 * (frames * call.video.height * call.video.width + references)
 
@@ -122,7 +122,7 @@ class DiffusersVAEEncoder:
 def _certain_repeats(call: EncodeFirstFrame) -> list[bool]:
     """Return for each frame but the first whether it equals the one before, whatever the given images show."""
     is_still = not any(isinstance(each, Footage) for each in (call.footage, call.mask))
-    changes = {frame for frame, given in ((1, call.picture), (call.video.num_frames - 1, call.last)) if given is not None}
+    changes = {frame for frame, media in ((1, call.picture), (call.video.num_frames - 1, call.last)) if media is not None}
     return [is_still and frame not in changes for frame in range(1, call.video.num_frames)]
 
 

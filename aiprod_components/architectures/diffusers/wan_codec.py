@@ -46,10 +46,10 @@ class WanCodec:
         encoded = {LATENTS_KEY: as_tokens(self._encode(frames))}
         # An image-to-video model is conditioned on the clip's first frame, and some also on its last. `given` has the
         # indices of these frames.
-        if given := [frame for field, frame in (("image", 0), ("last_frame", -1)) if field in self._family.required_fields]:
-            encoded[CONDITION_KEY] = self._condition(frames, given)
+        if known_frames := [frame for field, frame in (("image", 0), ("last_frame", -1)) if field in self._family.required_fields]:
+            encoded[CONDITION_KEY] = self._condition(frames, known_frames)
             if self._family.has("image_encoder"):
-                encoded[IMAGE_EMBEDS_KEY] = self._see([Image.fromarray(pixels[0, frame].numpy()) for frame in given])
+                encoded[IMAGE_EMBEDS_KEY] = self._embed_images([Image.fromarray(pixels[0, frame].numpy()) for frame in known_frames])
         return {name: tensor.cpu() for name, tensor in encoded.items()}
 
     def _encode(self, frames: Float[Tensor, "1 3 T H W"]) -> Float[Tensor, "1 c t h w"]:
@@ -69,7 +69,7 @@ class WanCodec:
         mask = rearrange(torch.cat([known[:1].expand(time - 1), known]), "(t c) -> 1 c t 1 1", c=time)  # the first latent has one frame
         return torch.cat([mask.expand(-1, -1, -1, *latents.shape[3:]), latents], dim=1)
 
-    def _see(self, images: list[Image.Image]) -> Float[Tensor, "images N E"]:
+    def _embed_images(self, images: list[Image.Image]) -> Float[Tensor, "images N E"]:
         """Return the CLIP embeddings of images."""
         processor, encoder = self._clip
         return encoder(**processor(images=images, return_tensors="pt").to(self._device), output_hidden_states=True).hidden_states[-2]

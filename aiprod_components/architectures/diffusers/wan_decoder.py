@@ -47,7 +47,7 @@ class WanDecoder(nn.Module):
         x = wan_layers.run_middle(self.layers.mid_block, x, past)
         for level in self.layers.up_blocks:
             # Wan 2.2 has a shortcut around each level, for which the level's input is kept.
-            given = x if getattr(level, "avg_shortcut", None) else None
+            shortcut = x if getattr(level, "avg_shortcut", None) else None
             for block in level.resnets:
                 x = wan_layers.run_residual(block, x, past)
             if upsampler := _upsampler_of(level):
@@ -57,8 +57,8 @@ class WanDecoder(nn.Module):
                     x = wan_layers.run_convolution(upsampler.time_conv, x, past)
                     x = rearrange(x, "t h w (two c) -> (t two) h w c", two=2).contiguous()
                 x = upsampler.resample(x)
-            if given is not None:
-                _add_enlarged(x, given, level.avg_shortcut)
+            if shortcut is not None:
+                _add_enlarged(x, shortcut, level.avg_shortcut)
         x = wan_layers.run_head(self.layers, x, past)
         frame_cache.extend(map(past.get, self.causal))
         return x

@@ -44,9 +44,9 @@ class _Layer:
         count = len(x) // self.stride
         if self.last is not None and equal > count:
             return self.last.expand(count, -1, -1, -1), equal
-        made = self.run(x.contiguous(), past)
-        self.last = made[-1:].clone() if equal else None
-        return made, equal
+        output = self.run(x.contiguous(), past)
+        self.last = output[-1:].clone() if equal else None
+        return output, equal
 
 
 class WanEncoder(nn.Module):
@@ -83,9 +83,9 @@ def _encode(layers: Any, video: Float[Tensor, "1 3 T H W"], repeats: Sequence[bo
     latents: list[Tensor] = []
     for end in range(1, video.shape[2] + 1, FRAMES_PER_LATENT):
         x = rearrange(video[0, :, max(end - FRAMES_PER_LATENT, 0) : end], "c t (h y) (w x) -> t h w (c x y)", x=patch, y=patch)
-        equal = equal_until[end - 1]
+        equal_frames = equal_until[end - 1]
         for step in steps:
-            x, equal = step.advance(x, equal, past)
+            x, equal_frames = step.advance(x, equal_frames, past)
         latents.append(x)
     return wan_layers.as_video(torch.cat(latents))
 

@@ -43,11 +43,11 @@ def run_convolution(layer: Any, x: Chunk, past: FrameCache) -> Chunk:
 
 def run_residual(block: Any, x: Chunk, past: FrameCache) -> Chunk:
     """Run a residual block. Each convolution's bias is added by the fused kernel that follows it."""
-    made = _activate_and_convolve(block.norm1, block.conv1, x, past)
-    made = _activate_and_convolve(block.norm2, block.conv2, made, past, bias=block.conv1.bias)
+    hidden = _activate_and_convolve(block.norm1, block.conv1, x, past)
+    hidden = _activate_and_convolve(block.norm2, block.conv2, hidden, past, bias=block.conv1.bias)
     if isinstance(block.conv_shortcut, nn.Conv3d):
         x = run_pointwise(block.conv_shortcut, x)
-    return add_shortcut(made, block.conv2.bias, x)
+    return add_shortcut(hidden, block.conv2.bias, x)
 
 
 def run_pointwise(layer: Any, x: Chunk) -> Chunk:

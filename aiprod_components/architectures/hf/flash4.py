@@ -31,8 +31,8 @@ def use_flash4(layer: nn.Module) -> None:
 @torch.compiler.disable()  # pyright: ignore[reportUntypedFunctionDecorator]
 def attend_flash4(q: Tensor, k: Tensor, v: Tensor, *, scale: float | None = None) -> Tensor:
     """Compute attention over B x tokens x heads x width. Raises ImportError where the package is missing."""
-    made = import_module(MODULE).flash_attn_func(q, k, v, softmax_scale=scale)
-    return made[0] if isinstance(made, tuple) else made
+    output = import_module(MODULE).flash_attn_func(q, k, v, softmax_scale=scale)
+    return output[0] if isinstance(output, tuple) else output
 
 
 class _Flash4(TorchFunctionMode):

@@ -53,14 +53,14 @@ def load_network(
         {"attn_implementation": ATTENTION_IMPLEMENTATION, "trust_remote_code": False} if library == "transformers" else {}
     )
     with load_errors(path):
-        made = network_class(library, name)
+        model_class = network_class(library, name)
         if given is None:
             for file in weight_files(path):
                 open_weights(file).check_gaps()
             options |= {"variant": weight_variant(path), "use_safetensors": True, "disable_mmap": True}
         else:
-            options |= {"config": made.config_class.from_pretrained(given[0], local_files_only=True), "state_dict": given[1]}
-        network, report = made.from_pretrained(
+            options |= {"config": model_class.config_class.from_pretrained(given[0], local_files_only=True), "state_dict": given[1]}
+        network, report = model_class.from_pretrained(
             None if given else path, dtype=dtype, local_files_only=True, output_loading_info=True, **options
         )
     for key, error in LOAD_ERRORS.items():

@@ -35,8 +35,8 @@ class OriginalNames:
         """Map each original layer name to the diffusers layers that it stands for. `known` has diffusers' layers by name."""
         found = dict[str, list[str]]()
         for name in dict.fromkeys(name for end in STACKING_ORDER for name in known if re.search(end, name)):
-            if (own := rename(name, self.replacements)) != name:
-                found.setdefault(own, []).append(name)
+            if (original := rename(name, self.replacements)) != name:
+                found.setdefault(original, []).append(name)
         return found
 
     def translate(self, layout: Layout, *, known: Shapes, stored: Shapes) -> Layout:
@@ -52,8 +52,8 @@ class OriginalNames:
             keys = dict(layer.keys)
             if "magnitude" in keys and stored[keys["magnitude"]][0] == 1:  # DoRA magnitudes per column span all the joined layers
                 skipped.append(keys.pop("magnitude"))
-            for part, own in zip(parts, rows, strict=True):
-                layers[part] = replace(layer, shape=(known[part][0], *layer.shape[1:]), keys=keys, rows=own)
+            for part, original in zip(parts, rows, strict=True):
+                layers[part] = replace(layer, shape=(known[part][0], *layer.shape[1:]), keys=keys, rows=original)
         return Layout(layers, tuple(skipped))
 
     def _rows(self, name: str, layer: Layer, parts: Sequence[str], known: Shapes) -> Sequence[Rows] | None:

@@ -23,29 +23,29 @@ warnings.filterwarnings("ignore", r"`torch\.nn\.utils\.weight_norm` is deprecate
 def build_network(library: str, kind: str, *, folder: Path | None = None, sizes: Sizes = NO_SIZES, dtype: torch.dtype) -> nn.Module:
     """Build a network from the config in `folder`, or without a folder from the constructor arguments `sizes`."""
     network = network_class(library, kind)
-    before = torch.get_default_dtype()
+    default_dtype = torch.get_default_dtype()
     torch.set_default_dtype(dtype)
     try:
         if library == "transformers":
-            kind_of_config = network.config_class
+            config_class = network.config_class
             attention = {"attn_implementation": ATTENTION_IMPLEMENTATION}
             if folder is None:
-                made = network(kind_of_config(**sizes, **attention))
+                built = network(config_class(**sizes, **attention))
             else:
-                made = network(kind_of_config.from_pretrained(folder, local_files_only=True, **attention))
+                built = network(config_class.from_pretrained(folder, local_files_only=True, **attention))
         else:
-            made = network(**sizes) if folder is None else build_from_config(network, folder)
+            built = network(**sizes) if folder is None else build_from_config(network, folder)
     finally:
-        torch.set_default_dtype(before)
+        torch.set_default_dtype(default_dtype)
     # Keep in FP32 the layers that diffusers would load in FP32. Transformers does that only for FP16 networks.
     if library != "transformers":
-        for name, weight in made.named_parameters():
-            if not set(name.split(".")).isdisjoint(made._keep_in_fp32_modules or ()):
+        for name, weight in built.named_parameters():
+            if not set(name.split(".")).isdisjoint(built._keep_in_fp32_modules or ()):
                 weight.data = weight.data.float()
-        for stored in made.state_dict(keep_vars=True).values():
+        for stored in built.state_dict(keep_vars=True).values():
             if stored.dtype == torch.float64:  # CogVideoX computes its positions in FP64, but loads them like weights
                 stored.data = stored.data.to(dtype)
-    return made.eval().requires_grad_(False)
+    return built.eval().requires_grad_(False)
 
 
 def build_from_config(kind: Any, folder: Path) -> Any:

@@ -57,9 +57,9 @@ class JointAttention:
         text = attn.norm_added_q(q), attn.norm_added_k(k), v
         attend: Any = _attend_without_padding if self.drops_padding else _attend_with_mask
         attended = rearrange(attend(video, text, attention_mask.bool(), self.backend), "b s n d -> b s (n d)")
-        of_video, of_text = attended.split([hidden_states.shape[1], encoder_hidden_states.shape[1]], dim=1)
+        video_output, text_output = attended.split([hidden_states.shape[1], encoder_hidden_states.shape[1]], dim=1)
         text_out = getattr(attn, "to_add_out", None)  # Mochi's last block has none
-        return attn.to_out[0](of_video), of_text if text_out is None else text_out(of_text)
+        return attn.to_out[0](video_output), text_output if text_out is None else text_out(text_output)
 
 
 @dataclass(frozen=True)

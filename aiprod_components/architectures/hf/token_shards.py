@@ -44,8 +44,8 @@ class Shards:
             subgroup.exchanges.begin_pass()
         if tokens < self.ranks:
             raise InvalidRequestError(f"{tokens} tokens are too few for {self.ranks} ranks to share; ask for a larger or a longer video")
-        each, over = divmod(tokens, self.ranks)
-        self.sizes = [each + (rank < over) for rank in range(self.ranks)]
+        per_rank, remainder = divmod(tokens, self.ranks)
+        self.sizes = [per_rank + (rank < remainder) for rank in range(self.ranks)]
         # CUDA graphs are valid only for this group and these shard sizes.
         depend_on((id(self.group), *self.sizes))
 
@@ -96,5 +96,5 @@ def _exchange(group: dist.ProcessGroup, parts: Tensor, *, sent: list[int], recei
 def check_heads(heads: int, *, ranks: int) -> None:
     """Raise ConfigError when attention heads cannot be divided among so many ranks."""
     if heads % ranks:
-        possible = [str(each) for each in range(1, heads + 1) if heads % each == 0]
+        possible = [str(per_rank) for per_rank in range(1, heads + 1) if heads % per_rank == 0]
         raise ConfigError(f"{heads} attention heads cannot be shared by {ranks} ranks; take {', '.join(possible)}")

@@ -59,9 +59,9 @@ def _multiply_offloaded(layer: Any, x: Tensor) -> Tensor:
 def save_transformer(network: Any, weights: Mapping[str, Tensor], path: Path) -> None:
     """Save `weights` as a diffusers folder at `path`, with the config of `network`."""
     with torch.device("meta"):
-        whole = network.from_config(network.config)
-    whole.load_state_dict(weights, assign=True)
-    whole.save_pretrained(path)
+        saved = network.from_config(network.config)
+    saved.load_state_dict(weights, assign=True)
+    saved.save_pretrained(path)
 
 
 def check_in_diffusers(file: Path, *, transformer: Any, loader: str) -> None:
@@ -72,7 +72,7 @@ def check_in_diffusers(file: Path, *, transformer: Any, loader: str) -> None:
     state = getattr(lora_pipeline, loader).lora_state_dict(load_file(file))
     transformer.load_lora_adapter(state, adapter_name="trained", prefix="transformer", low_cpu_mem_usage=True)
     loaded = {name.replace(".trained.", ".") for name, _ in transformer.named_parameters() if "lora_" in name}
-    if left := [key for key in state if key.removeprefix("transformer.") not in loaded]:
+    if unplaced := [key for key in state if key.removeprefix("transformer.") not in loaded]:
         raise CheckpointError(
-            f"{file} has {len(left)} factors for which diffusers has no place, such as {left[0]}; this is a bug of the trainer"
+            f"{file} has {len(unplaced)} factors for which diffusers has no place, such as {unplaced[0]}; this is a bug of the trainer"
         )

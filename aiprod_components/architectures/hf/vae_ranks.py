@@ -41,8 +41,8 @@ def gather_tiles(own: Sequence[Tensor], owners: Sequence[int], *, like: Tensor, 
         vote_ready(group)
         _exchange([dist.P2POp(dist.isend, tile, 0, group) for tile in tiles])
         return []
-    mine = iter(own)
-    tiles = [like.new_empty(shape) if owner else next(mine) for owner, shape in zip(owners, shapes.tolist(), strict=True)]
+    own_tiles = iter(own)
+    tiles = [like.new_empty(shape) if owner else next(own_tiles) for owner, shape in zip(owners, shapes.tolist(), strict=True)]
     vote_ready(group)
     _exchange([dist.P2POp(dist.irecv, tile, owner, group) for owner, tile in zip(owners, tiles, strict=True) if owner])
     return tiles

@@ -55,13 +55,15 @@ class JointBlock(FusedBlock):
 
     def forward(self: Any, **given: Any) -> tuple[Tensor, Tensor]:
         # `temb*` are the timestep embeddings, which are added to the block's learned tables.
-        of_video = Modulation(*_rows(self.scale_shift_table, given["temb"]))
-        of_audio = Modulation(*_rows(self.audio_scale_shift_table, given["temb_audio"]))
-        video = self._attend_alone("", given, of_video, given["video_rotary_emb"], given["temb_prompt"])
-        audio = self._attend_alone("audio_", given, of_audio, given["audio_rotary_emb"], given["temb_prompt_audio"])
+        video_modulation = Modulation(*_rows(self.scale_shift_table, given["temb"]))
+        audio_modulation = Modulation(*_rows(self.audio_scale_shift_table, given["temb_audio"]))
+        video = self._attend_alone("", given, video_modulation, given["video_rotary_emb"], given["temb_prompt"])
+        audio = self._attend_alone("audio_", given, audio_modulation, given["audio_rotary_emb"], given["temb_prompt_audio"])
         if given["use_a2v_cross_attention"] or given["use_v2a_cross_attention"]:
             self._attend_across(video, audio, given)
-        return _feed_forward(video, self.norm3, self.ff, of_video), _feed_forward(audio, self.audio_norm3, self.audio_ff, of_audio)
+        return _feed_forward(video, self.norm3, self.ff, video_modulation), _feed_forward(
+            audio, self.audio_norm3, self.audio_ff, audio_modulation
+        )
 
     def _attend_alone(self, prefix: str, given: Arguments, by: Modulation, rotation: Rotation, prompt_time: Tensor | None) -> Residual:
         """Let one stream, video or audio, attend to itself and to the prompt, modulated `by` these shifts, scales and gates.

@@ -55,23 +55,23 @@ def convert_file(
     source: Path, folder: Path, *, base: Path | None, variant: str | None, version: str | None, watch: ReportProgress
 ) -> list[str]:
     """Convert a file, and return the lines to show the user. If `version` is given, the file must match it. Raises as `convert` does."""
-    chosen = variant or _variant_in(source.stem)
-    found = version_of_names(list(read_shapes(source)))
-    if None not in (version, found) and version != found:
-        raise InvalidRequestError(f"{source} is of LTX-2 {found}, not {version}; leave out --version", field="version")
-    convert(source, folder, base=base, variant=chosen, watch=watch)
-    lines = [f"{folder}: LTX-2 {found}, {chosen}; serve it with args: {{name: ltx2, weights: {folder}}}"]
-    if chosen == "dev" and not (place := folder / "loras" / "distilled.safetensors").is_file():
-        lines.append(f"its refiner needs the distilled LoRA at {place}")
+    chosen_variant = variant or _variant_in(source.stem)
+    file_version = version_of_names(list(read_shapes(source)))
+    if None not in (version, file_version) and version != file_version:
+        raise InvalidRequestError(f"{source} is of LTX-2 {file_version}, not {version}; leave out --version", field="version")
+    convert(source, folder, base=base, variant=chosen_variant, watch=watch)
+    lines = [f"{folder}: LTX-2 {file_version}, {chosen_variant}; serve it with args: {{name: ltx2, weights: {folder}}}"]
+    if chosen_variant == "dev" and not (lora_file := folder / "loras" / "distilled.safetensors").is_file():
+        lines.append(f"its refiner needs the distilled LoRA at {lora_file}")
     return lines
 
 
 def _variant_in(name: str) -> str:
     """Return dev or distilled from a file's name. Raises InvalidRequestError if it has neither or both."""
-    said = [variant for variant in VARIANTS if variant in name.lower()]
-    if len(said) != 1:
+    named_variants = [variant for variant in VARIANTS if variant in name.lower()]
+    if len(named_variants) != 1:
         raise InvalidRequestError(f"the name {name} does not say whether it is distilled; add --variant dev or distilled", field="variant")
-    return said[0]
+    return named_variants[0]
 
 
 def convert(source: Path, folder: Path, *, base: Path | None, variant: str, watch: ReportProgress) -> None:

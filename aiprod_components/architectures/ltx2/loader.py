@@ -42,9 +42,9 @@ def _open_fusion(family: LTX2Family, name: str, device: torch.device) -> Fusion 
         return None
 
     def read(layer: str) -> LowRank:
-        alone = replace(layout, layers={layer: layout.layers[layer]})
+        one_layer = replace(layout, layers={layer: layout.layers[layer]})
         with lora_errors(file):
-            return build_lora(alone, tensors.read, alphas, path).factors[layer]
+            return build_lora(one_layer, tensors.read, alphas, path).factors[layer]
 
     # The cache key of the fused weights needs the LoRA's identity: its pinned name on the hub, or else its digest.
     content = family.hub_names.get(file.path) or digest_of_file(path)

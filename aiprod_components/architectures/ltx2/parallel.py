@@ -49,9 +49,9 @@ def shard_tokens(transformer: nn.Module, group: dist.ProcessGroup) -> Shards:
     model: Any = transformer
     for heads in (model.config.num_attention_heads, model.config.audio_num_attention_heads):
         check_heads(heads, ranks=group.size())
-    if (known := getattr(model, "token_shards", None)) is not None:  # denoiser and refiner may have one transformer
-        known.group = group
-        return known
+    if (existing := getattr(model, "token_shards", None)) is not None:  # denoiser and refiner may have one transformer
+        existing.group = group
+        return existing
     model.token_shards = shards = Shards(group)
     for block in model.transformer_blocks:
         for attention in (block.attn1, block.video_to_audio_attn):
@@ -69,6 +69,6 @@ def _shard_arguments(shards: Shards, arguments: dict[str, Any]) -> dict[str, Any
     """Return the transformer's arguments with only this rank's video tokens."""
     tokens = arguments["hidden_states"].shape[1]
     shards.divide(tokens)
-    own = {name: shards.of(arguments[name], dim=dim) for name, dim in PER_TOKEN_ARGUMENTS.items() if arguments.get(name) is not None}
+    sharded = {name: shards.of(arguments[name], dim=dim) for name, dim in PER_TOKEN_ARGUMENTS.items() if arguments.get(name) is not None}
     timestep = arguments["timestep"]
-    return arguments | own | ({"timestep": shards.of(timestep, dim=1)} if timestep.ndim == 2 else {})
+    return arguments | sharded | ({"timestep": shards.of(timestep, dim=1)} if timestep.ndim == 2 else {})

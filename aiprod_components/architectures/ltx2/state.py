@@ -49,12 +49,12 @@ class Stream:
 
     def start_step(self, sampling: Sampling, done: int, *, pinned: PinnedTokens | None, generator: torch.Generator) -> Step:
         """Start the request's sampler on the step after `done` finished ones."""
-        sigma, following = (torch.tensor(level, device=self.x.device) for level in sampling.sigmas[done : done + 2])
+        sigma, next_sigma = (torch.tensor(level, device=self.x.device) for level in sampling.sigmas[done : done + 2])
         # A stochastic sampler adds fresh noise, which pinned tokens must not get in full. `free` is each token's
         # unpinned fraction.
         if pinned is not None and sampling.sampler in STOCHASTIC:
-            return self._step_by_token(sampling, sigma, following, free=1 - pinned.strength, generator=generator)
-        return self._step(sampling, sigma, following, generator=generator)
+            return self._step_by_token(sampling, sigma, next_sigma, free=1 - pinned.strength, generator=generator)
+        return self._step(sampling, sigma, next_sigma, generator=generator)
 
     def _step(self, sampling: Sampling, sigma: Tensor, following: Tensor, *, generator: torch.Generator) -> Step:
         return SAMPLERS[sampling.sampler](
@@ -70,8 +70,8 @@ class Stream:
     ) -> Step:
         """Step each token from its own noise level, so that completely pinned ones get no fresh noise."""
         velocity = yield Query(self.x, sigma)
-        own = torch.where(free > 0, velocity / free, 0.0)
-        return advance(self._step(sampling, sigma * free, following * free, generator=generator), velocity=lambda x, level: own)
+        token_velocity = torch.where(free > 0, velocity / free, 0.0)
+        return advance(self._step(sampling, sigma * free, following * free, generator=generator), velocity=lambda x, level: token_velocity)
 
 
 @dataclass(frozen=True)

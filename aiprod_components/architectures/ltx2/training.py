@@ -76,8 +76,8 @@ class LTX2Network:
         positions = transformer.rope.prepare_video_coords(count, frames, height, width, self._device, fps=video.frame_rate)
         if reference is not None:
             size = replace(video, height=reference.shape[3] * grid.space, width=reference.shape[4] * grid.space)
-            beside = guide_positions(Guide(Latents(reference), size, 0, 1.0), video=video, grid=grid).to(self._device)
-            positions = torch.cat([positions, beside.expand(count, -1, -1, -1)], dim=2)
+            reference_positions = guide_positions(Guide(Latents(reference), size, 0, 1.0), video=video, grid=grid).to(self._device)
+            positions = torch.cat([positions, reference_positions.expand(count, -1, -1, -1)], dim=2)
             clean = tokens_of(reference)
             tokens = torch.cat([tokens, clean], dim=1)
             noise = torch.cat([noise, torch.zeros(clean.shape[:2])], dim=1)

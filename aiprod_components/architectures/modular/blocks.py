@@ -19,10 +19,10 @@ class StageBlocks:
 
     def __init__(self, family: ModularFamily, stage: str, parts: Mapping[str, Any]) -> None:
         # `family.kind` is the model's row in `kinds.py`. It names the pipeline class, and the blocks of each stage.
-        kind = network_class("diffusers", family.kind.pipeline)
-        self._all = network_class("diffusers", kind.default_blocks_name)()  # the blocks of all stages
+        pipeline_class = network_class("diffusers", family.kind.pipeline)
+        self._all = network_class("diffusers", pipeline_class.default_blocks_name)()  # the blocks of all stages
         self._prefixes = tuple(f"{name}." for name in family.kind.blocks[stage])
-        self.pipeline = kind(blocks=self._all, modular_config_dict=dict(family.settings))
+        self.pipeline = pipeline_class(blocks=self._all, modular_config_dict=dict(family.settings))
         self.pipeline.update_components(**parts)
 
     def choose(self, given: Iterable[str]) -> list[Any]:
@@ -41,8 +41,8 @@ class StageBlocks:
     def run(self, values: Values) -> Values:
         """Run all of the stage's blocks, and return the outputs that they declare."""
         blocks = self.choose(values)
-        made = self.run_some(blocks, values).values
-        return {output.name: made[output.name] for block in blocks for output in block.intermediate_outputs}
+        outputs = self.run_some(blocks, values).values
+        return {output.name: outputs[output.name] for block in blocks for output in block.intermediate_outputs}
 
 
 def weightless_network(family: ModularFamily, name: str) -> nn.Module:
@@ -53,8 +53,8 @@ def weightless_network(family: ModularFamily, name: str) -> nn.Module:
     network = family.outline(name)
     for layer in network.modules():
         for key, weight in list(layer.named_parameters(recurse=False)):
-            one = torch.zeros((), dtype=weight.dtype, device=CPU)
-            layer.register_parameter(key, nn.Parameter(one.expand(weight.shape), requires_grad=False))
+            zero = torch.zeros((), dtype=weight.dtype, device=CPU)
+            layer.register_parameter(key, nn.Parameter(zero.expand(weight.shape), requires_grad=False))
     return network
 
 

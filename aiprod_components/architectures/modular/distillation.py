@@ -41,11 +41,15 @@ FAST_H3_V2_NAME = re.compile(r"fasth3.*8[ _-]?step[ _-]?v2", re.IGNORECASE)
 
 def read_distillation(file: Path) -> Distillation:
     """Read a contract. Raises CheckpointError if it is invalid or unsupported."""
-    contract = read_json(file)
-    if others := [f"{name} {shown(contract[name])}" for name, value in SUPPORTED_VALUES.items() if contract.get(name) not in (None, value)]:
-        raise CheckpointError(f"{file} has {' and '.join(others)}, which AIPROD does not implement; use other weights, such as FastH3 V2")
+    settings = read_json(file)
+    if unsupported := [
+        f"{name} {shown(settings[name])}" for name, value in SUPPORTED_VALUES.items() if settings.get(name) not in (None, value)
+    ]:
+        raise CheckpointError(
+            f"{file} has {' and '.join(unsupported)}, which AIPROD does not implement; use other weights, such as FastH3 V2"
+        )
     try:
-        return Distillation.model_validate(contract)
+        return Distillation.model_validate(settings)
     except ValidationError as error:
         first = error.errors()[0]
         raise CheckpointError(f"{file} has {first['loc'][0]} {shown(first['input'])}: {first['msg']}", hint=repair_hint(file)) from error

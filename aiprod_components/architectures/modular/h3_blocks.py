@@ -39,8 +39,8 @@ class H3Speedups:
         # video.
         text = len(values["text_indices"])
         audio = len(values["audio_indices"]) - values["num_condition_audio_rows"]
-        given = len(values["position_ids"]) - text - audio - math.prod(grid)
-        sparse.begin(grid, values["position_ids"].device, before=(text, given, audio))
+        conditioning = len(values["position_ids"]) - text - audio - math.prod(grid)
+        sparse.begin(grid, values["position_ids"].device, before=(text, conditioning, audio))
 
     def shard_attention(self, block: Any, shards: Shards) -> None:
         block.attn.set_processor(H3Attention(shards, backend=block.attn.processor._attention_backend))

@@ -43,8 +43,8 @@ def encode_reference(pipeline: Any, frames: UInt8[np.ndarray, "T H W 3"], *, wat
         watch()
 
     posterior = DiagonalGaussianDistribution(torch.cat(moments, dim=2)[:, :, : -config.token_drop])
-    drawn = posterior.sample(torch.Generator().manual_seed(pipeline.keyframe_encode_seed))
-    latents = drawn.half().float().cpu()  # the model was trained on latents rounded to FP16
+    sampled = posterior.sample(torch.Generator().manual_seed(pipeline.keyframe_encode_seed))
+    latents = sampled.half().float().cpu()  # the model was trained on latents rounded to FP16
     return (latents - _by_channel(config.latents_mean, latents)) / _by_channel(config.latents_std, latents)
 
 

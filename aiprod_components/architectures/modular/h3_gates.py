@@ -31,8 +31,8 @@ class Gates:
         """Add the gates on the meta device, and return the shapes of their weights."""
         shapes: dict[str, tuple[int, ...]] = {}
         for number, block in enumerate(network.transformer_blocks if self.is_sparse else ()):
-            like = block.attn.to_q
-            gate = nn.Linear(like.in_features, like.out_features, bias=False, device="meta", dtype=like.weight.dtype)
+            query_layer = block.attn.to_q
+            gate = nn.Linear(query_layer.in_features, query_layer.out_features, bias=False, device="meta", dtype=query_layer.weight.dtype)
             block.attn.add_module(GATE_LAYER, gate.eval().requires_grad_(False))
             shapes[f"transformer_blocks.{number}.attn.{GATE_LAYER}.weight"] = tuple(gate.weight.shape)
         return shapes

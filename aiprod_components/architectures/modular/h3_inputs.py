@@ -57,12 +57,12 @@ class H3Inputs(Inputs):
         """
         if (references := given.get("references")) is None:
             return blocks.run(given)
-        brief = [replace(each, frames=each.frames[:1, :1, :1]) if each.kind == "video" else each for each in references]
-        made = blocks.run(given | {"references": brief})
-        for read, normalized in zip(references, made["normalized_references"], strict=True):
+        stand_ins = [replace(each, frames=each.frames[:1, :1, :1]) if each.kind == "video" else each for each in references]
+        outputs = blocks.run(given | {"references": stand_ins})
+        for read, normalized in zip(references, outputs["normalized_references"], strict=True):
             if read.kind == "video":
                 normalized.frames = read.frames
-        return made
+        return outputs
 
     def encode_media(self, blocks: Blocks, values: Values, watch: Callable[[], None]) -> Values:
         """Encode images and all audio with the pipeline's block, and videos with `encode_reference`, which needs less memory.
@@ -73,11 +73,11 @@ class H3Inputs(Inputs):
             return blocks.run(values)
         others = [each for each in references if each.kind == "image"]
         others += [MiniMaxH3AudioReference(each.audio) for each in references if each.has_audio]
-        made = blocks.run(values | {"normalized_references": others})
-        made["condition_latents"] += [
+        outputs = blocks.run(values | {"normalized_references": others})
+        outputs["condition_latents"] += [
             encode_reference(blocks.pipeline, each.frames, watch=watch) for each in references if each.kind == "video"
         ]
-        return made | {"reference_kinds": [(each.kind, each.has_audio) for each in references]}
+        return outputs | {"reference_kinds": [(each.kind, each.has_audio) for each in references]}
 
     def for_sampling(self, call: Sample, encoded: Values) -> Values:
         references = [_empty_reference(*each) for each in encoded.get("reference_kinds", ())]

@@ -43,8 +43,8 @@ class PrecomputedProjection(nn.Module):
         Steps are computed one by one, because a single matmul for all would round differently from diffusers.
         """
         (projection,) = self._projection
-        own = (*projection.named_parameters(), *projection.named_buffers())
-        weights = {name: each.to(embeddings[0].device) for name, each in own}
+        tensors = (*projection.named_parameters(), *projection.named_buffers())
+        weights = {name: each.to(embeddings[0].device) for name, each in tensors}
         return [torch.stack(functional_call(projection, weights, (each,))).cpu() for each in embeddings]
 
 

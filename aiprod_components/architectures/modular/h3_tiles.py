@@ -49,8 +49,8 @@ def _lay_out_axis(length: int, *, size: int, min_overlap: int, unit: int) -> Axi
     if length <= size:
         return Axis(length, [])
     seams = math.ceil((length - size) / (size - min_overlap))
-    each, wider = divmod((size + seams * (size - min_overlap) - length) // unit, seams)
-    return Axis(size, [min_overlap + unit * (each + (seam < wider)) for seam in range(seams)])
+    extra_latents, remainder = divmod((size + seams * (size - min_overlap) - length) // unit, seams)
+    return Axis(size, [min_overlap + unit * (extra_latents + (seam < remainder)) for seam in range(seams)])
 
 
 def decode_in_batches(vae: Any, tiles: Float[Tensor, "N C T h w"], *, at_once: int) -> list[Clip]:

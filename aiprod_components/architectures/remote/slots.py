@@ -25,10 +25,10 @@ class ServerSlots:
         """
         with self._lock:
             if server is None:
-                there = [name for name, free in self._free.items() if free > 0 and time.monotonic() >= self._away_until[name]]
-                if not there:
+                available = [name for name, free in self._free.items() if free > 0 and time.monotonic() >= self._away_until[name]]
+                if not available:
                     return None
-                server = max(there, key=lambda name: self._free[name])
+                server = max(available, key=lambda name: self._free[name])
             self._free[server] = self._free.get(server, 0) - 1
             return server
 

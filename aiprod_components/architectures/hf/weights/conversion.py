@@ -56,10 +56,10 @@ class _Recipe:
     def outlines(self) -> dict[str, Tensor]:
         """Return the results of `make` by name, on the meta device."""
         shape = self.source.shape
-        made = {self.name: torch.empty(shape, dtype=FP8_DTYPE if self.is_narrowed else self.dtype, device="meta")}
+        tensors = {self.name: torch.empty(shape, dtype=FP8_DTYPE if self.is_narrowed else self.dtype, device="meta")}
         if self.is_narrowed:
-            made[f"{_layer_of(self.name)}.scale"] = torch.empty(shape[0], 1, dtype=torch.float32, device="meta")
-        return made
+            tensors[f"{_layer_of(self.name)}.scale"] = torch.empty(shape[0], 1, dtype=torch.float32, device="meta")
+        return tensors
 
     def make(self) -> tuple[Tensor, ...]:
         """Read and convert the weight. Return it, followed by its row scales if it is quantized to FP8."""
@@ -144,8 +144,8 @@ def _convert(recipes: list[_Recipe], key: Callable[[], str]) -> dict[str, Tensor
         return _tensors_in(entry, outlines)
     # Allocated first: between temporary tensors, they would keep the heap from shrinking.
     weights = {name: torch.empty(each.shape, dtype=each.dtype) for name, each in outlines.items()}
-    for weight, made in zip(weights.values(), make(), strict=True):
-        weight.copy_(made)
+    for weight, tensors in zip(weights.values(), make(), strict=True):
+        weight.copy_(tensors)
     return weights
 
 
