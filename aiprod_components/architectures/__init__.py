@@ -165,8 +165,8 @@ def _published(given: Mapping[str, Any]) -> PublishedModel | None:
 
 def name_family(weights: str) -> str:
     """Return the default name of a folder's model, or of one on the hub. Raises CheckpointError."""
-    hub_names = find_name(weights)
-    if short := hub_names and short_name(hub_names.repository):
+    hub_name = find_name(weights)
+    if short := hub_name and short_name(hub_name.repository):
         return short
     claiming = (each for each in ARCHITECTURES.values() if each.recognizes({"weights": weights}))
     architecture = next(claiming, None)
@@ -175,8 +175,8 @@ def name_family(weights: str) -> str:
 
 def name_after_folder(weights: str) -> str:
     """Make a model's name from that of its folder or repository. Raises CheckpointError."""
-    hub_names = find_name(weights)
-    title = title_of(Path(weights) if hub_names is None else hub_names.local_path)
+    hub_name = find_name(weights)
+    title = title_of(Path(weights) if hub_name is None else hub_name.local_path)
     name = re.sub(r"[^a-z0-9._]+", "-", title.lower()).removesuffix("-diffusers").strip("-._")[:63]
     return name or "model"
 

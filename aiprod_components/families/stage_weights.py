@@ -38,8 +38,8 @@ def with_weights(family: F, stage: str, folder: Path) -> F:
             missing = family.file_of(networks[0], folder)
             raise CheckpointError(f"{missing} is missing, which stage {stage} computes with; put it there, or name another folder")
         for name in found:
-            expected_weights = family.describe(name, family.folder_of(name))
-            _check_same_network(family.describe(name, folder), expected_weights, file=family.file_of(name, folder))
+            expected = family.describe(name, family.folder_of(name))
+            _check_same_network(family.describe(name, folder), expected, file=family.file_of(name, folder))
     return replace(family, replaced_folders={**family.replaced_folders, **dict.fromkeys(found, folder)})
 
 

@@ -82,7 +82,7 @@ class RandomLTX2(LTX2Family):
     def transformer(self) -> str:
         return "transformer"
 
-    def load(self, name: str, *, used: str | None = None, conversion: Conversion | None = None) -> nn.Module:
+    def load(self, name: str, *, used_submodule: str | None = None, conversion: Conversion | None = None) -> nn.Module:
         return self.network
 
     def origin_of(self, name: str) -> str:

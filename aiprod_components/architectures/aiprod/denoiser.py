@@ -65,8 +65,8 @@ class FlowStage(PreparesSampling):
     def run(
         self, call: Denoise | DenoiseAudio | Refine | Pause | ChooseDraft | PreparedSampling, progress: Progress
     ) -> Latents | AudioLatents:
-        unwrapped = PreparedSampling.of(call).call
-        return choose_draft(self, unwrapped, progress) if isinstance(unwrapped, ChooseDraft) else run_steps(self, call, progress)
+        bare_call = PreparedSampling.of(call).call
+        return choose_draft(self, bare_call, progress) if isinstance(bare_call, ChooseDraft) else run_steps(self, call, progress)
 
     def _draw_noise(self, call: Denoise | Refine) -> Tensor:
         """Draw a call's initial noise."""

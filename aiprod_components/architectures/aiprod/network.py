@@ -37,13 +37,13 @@ LoraContext = Callable[[Sequence[int]], AbstractContextManager[None]]
 class Row(NamedTuple):
     """One guidance pass of one request: its video latents, its audio latents, or both, with their noise levels."""
 
-    pictures: Query | None  # the video latents and their noise levels
-    sound: Query | None  # the audio latents and their noise levels
+    video_input: Query | None  # the video latents and their noise levels
+    audio_input: Query | None  # the audio latents and their noise levels
     guides: GuideTokens  # extra tokens that condition the video
     embeds: Float[Tensor, "1 S E"]  # the prompt embeddings
     mask: Bool[Tensor, "1 S"]  # which prompt tokens are not padding
     skipped_blocks: tuple[int, ...] = ()  # attention blocks whose self-attention is skipped
-    is_joined: bool = True  # whether video and audio attend to each other
+    has_cross_attention: bool = True  # whether video and audio attend to each other
     loras: tuple[LoraUse, ...] = ()
     # The cached result of this guidance pass in an earlier step. With the option `cache`, the block cache decides
     # whether to reuse it. Without the option, it is set only if this pass is to be skipped.
@@ -104,10 +104,10 @@ class FlowNetwork:
 
     def _first_block(self, rows: Sequence[Row], entered: Streams, shared: Sequence[Shared]) -> Streams:
         """Apply the first block to the video and audio of these rows."""
-        has_images = rows[0].pictures is not None
+        has_images = rows[0].video_input is not None
         block_mask = self._block_mask(rows) if has_images else None
         made = [self._backbone.relate(0, entered[0], shared[0], block_mask)] if has_images else []
-        if self._audio is not None and rows[0].sound is not None:
+        if self._audio is not None and rows[0].audio_input is not None:
             made.append(self._audio.sound.relate(0, entered[-1], shared[-1], self._audio.scales_of(block_mask)))
         return tuple(made)
 
@@ -125,7 +125,7 @@ class FlowNetwork:
         )
 
     def _image_tokens(self, rows: Sequence[Row], *, video: VideoShape) -> Tokens | None:
-        queries = [row.pictures for row in rows if row.pictures is not None]
+        queries = [row.video_input for row in rows if row.video_input is not None]
         if not queries:
             return None
         tokens = tokens_of(
@@ -141,7 +141,7 @@ class FlowNetwork:
         return replace(tokens, group=math.gcd(*(row.group for row in rows)))
 
     def _audio_tokens(self, rows: Sequence[Row]) -> Tokens | None:
-        queries = [row.sound for row in rows if row.sound is not None]
+        queries = [row.audio_input for row in rows if row.audio_input is not None]
         if not queries:
             return None
         values = rearrange(torch.cat([query.x for query in queries]), "b a l 1 -> b l a")
@@ -168,7 +168,7 @@ class FlowNetwork:
         return block_mask.to(self._device)
 
     def _joined(self, rows: Sequence[Row]) -> Float[Tensor, " B"]:
-        return torch.tensor([float(row.is_joined) for row in rows], device=self._device)
+        return torch.tensor([float(row.has_cross_attention) for row in rows], device=self._device)
 
 
 def load_backbone(family: AiprodFamily, stage: str, *, device: torch.device) -> LoraFuser:
@@ -194,7 +194,7 @@ def load_audio_stream(family: AiprodFamily, name: str, *, device: torch.device) 
 
 def _video_attends_to_audio(rows: Sequence[Row]) -> bool:
     """Return whether the video attends to the audio. In training, video follows given audio, and generated audio follows video."""
-    return not any(row.sound.sigma.any() for row in rows if row.sound is not None)
+    return not any(row.audio_input.sigma.any() for row in rows if row.audio_input is not None)
 
 
 def _clips(velocity: Float[Tensor, "B G C"], grid: tuple[int, int, int]) -> tuple[Float[Tensor, "1 C T H W"], ...]:

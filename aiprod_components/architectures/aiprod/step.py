@@ -46,7 +46,7 @@ class RunningStep(GuidedStep):
                 guides,
                 *self._prompt(kind),
                 skipped_blocks=state.sampling.guidance.stg_blocks if kind == "perturbed" else (),
-                is_joined=kind != "isolated",
+                has_cross_attention=kind != "isolated",
                 loras=state.loras,
                 computed=self.known(kind),
                 group=state.group,

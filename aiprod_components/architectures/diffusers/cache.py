@@ -33,7 +33,7 @@ def route_blocks(transformer: nn.Module, layout: TransformerLayout) -> None:
 def running_blocks(runner: BlockRunner, transformer: Any, layout: TransformerLayout) -> Iterator[None]:
     """Let `runner` skip the blocks, or cache their result, in the forward pass that runs inside this context."""
 
-    def lists(*names: str | None) -> list[RoutedBlocks]:
+    def block_lists(*names: str | None) -> list[RoutedBlocks]:
         return [getattr(transformer, name) for name in names if name]
 
     early = _EarlyTokens(text_first=layout.text_first)
@@ -47,13 +47,13 @@ def running_blocks(runner: BlockRunner, transformer: Any, layout: TransformerLay
     )
     with ExitStack() as routes:
         if runner.is_skipped:
-            routes.enter_context(intercept_blocks(lists(layout.early_blocks, layout.text_blocks), _unchanged))
+            routes.enter_context(intercept_blocks(block_lists(layout.early_blocks, layout.text_blocks), _unchanged))
             # A control hint for the last block's output is not part of the cached result, so it must be computed again.
             if layout.control_blocks and len(transformer.blocks) - 1 not in transformer.config.vace_layers:
-                routes.enter_context(intercept_blocks(lists(layout.control_blocks), _no_hint))
+                routes.enter_context(intercept_blocks(block_lists(layout.control_blocks), _no_hint))
         elif not runner.is_inactive and not runner.threshold:  # this pass is cached so that a later one can be skipped
-            routes.enter_context(intercept_blocks(lists(layout.early_blocks), early.note))
-        routes.enter_context(route_to_runner(runner, lists(*layout.blocks), returns=returns, entering=early.restore))
+            routes.enter_context(intercept_blocks(block_lists(layout.early_blocks), early.record))
+        routes.enter_context(route_to_runner(runner, block_lists(*layout.blocks), returns=returns, entering=early.restore))
         yield
 
 
@@ -64,7 +64,7 @@ class _EarlyTokens:
         self._text_first = text_first
         self._tokens: Tensor | None = None
 
-    def note(self, block: nn.Module, *args: Any, **kwargs: Any) -> Any:
+    def record(self, block: nn.Module, *args: Any, **kwargs: Any) -> Any:
         if self._tokens is None:
             self._tokens = args[0] if args else kwargs[VIDEO_ARGUMENT]
         return block(*args, **kwargs)

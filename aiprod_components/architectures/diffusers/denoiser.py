@@ -129,7 +129,7 @@ class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
 
     def save_checkpoint(self, state: LoopState) -> TensorTree:
         """Return a sampler checkpoint. Of the cached passes it holds only the arguments, since their results take gigabytes."""
-        return _as_checkpoint(state, asked=list(state.asked.items()))
+        return _as_checkpoint(state, asked=list(state.pass_inputs.items()))
 
     @torch.inference_mode()
     def resume(self, state: LoopState, checkpoint: TensorTree) -> LoopState:
@@ -141,7 +141,7 @@ class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
         ]
         predicted = self._predict(passes)
         cached = {pass_key: each.computed for pass_key, each in zip(asked, predicted, strict=True) if each.computed is not None}
-        return replace(state, **values, cached=cached, asked=asked)
+        return replace(state, **values, cached=cached, pass_inputs=asked)
 
     def preview(self, before: LoopState, after: LoopState) -> UInt8[Tensor, "T h w 3"] | None:
         if self._tiny is not None and after.predicted_clean is not None:

@@ -169,7 +169,7 @@ class DiffusersFamily(FolderFamily):
     @property
     def has_token_levels(self) -> bool:
         """Whether each token has a noise level of its own, as in Wan 2.2 5B. A given image is then encoded alone."""
-        return bool(self.kind.where.get("expand_timesteps"))
+        return bool(self.kind.config_values.get("expand_timesteps"))
 
     @property
     def has_two_transformers(self) -> bool:
@@ -384,7 +384,7 @@ def _kind_of(index: Config, folder: Path) -> ModelKind:
     name = index.get("_class_name")
     if not isinstance(name, str):
         raise CheckpointError(f"{folder / INDEX} names code of its own ({name}), which is never run; name a folder of a known pipeline")
-    if forms := [kind.where for kind in KINDS if (kind.class_name or kind.pipeline.name) == name]:
+    if forms := [kind.config_values for kind in KINDS if (kind.class_name or kind.pipeline.name) == name]:
         served = " or ".join(", ".join(f"{key}: {value}" for key, value in form.items()) for form in forms)
         raise CheckpointError(f"{folder / INDEX} is of a {name}, of which only those with {served} are served; fetch one of them")
     known = dict.fromkeys(kind.class_name or kind.pipeline.name for kind in KINDS)

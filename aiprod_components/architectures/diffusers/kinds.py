@@ -16,7 +16,7 @@ Values = Mapping[str, Any]
 # How a model does guidance. "prompts": a second pass with the negative prompt. "empty": a second pass with an empty
 # prompt. "embedded": the network takes the guidance scale as an input. "none": no guidance.
 GuidanceMode = Literal["prompts", "empty", "embedded", "none"]
-NOT_NULL = "set"  # as a value in `ModelKind.where`, matches anything but null
+NOT_NULL = "set"  # as a value in `ModelKind.config_values`, matches anything but null
 MAX_480P_PIXELS = 640 * 960  # a frame with more pixels than this counts as 720p
 
 
@@ -57,7 +57,7 @@ class ModelKind:
     # Any other shift in a folder is kept.
     shifts: tuple[float, float, float] | None = None
     # Config values that distinguish this row from others of its class: keys of model_index.json, or PART.KEY for a part's config.
-    where: Values = field(default_factory=dict[str, Any])
+    config_values: Values = field(default_factory=dict[str, Any])
     has_float32_vae: bool = False  # whether the VAE computes in float32 whatever the precision
     image_pipeline: Pipeline | None = None  # the image-to-video pipeline; the folder's own class if the model needs an image
     takes: tuple[str, ...] = ()  # which of `RARE_FIELDS` it accepts
@@ -74,7 +74,7 @@ class ModelKind:
 
     def fits(self, folder: Path, index: Config) -> bool:
         """Return whether this row describes a folder with this model_index.json."""
-        found = ((_value_in(folder, index, key), value) for key, value in self.where.items())
+        found = ((_value_in(folder, index, key), value) for key, value in self.config_values.items())
         is_own = index.get("_class_name") == (self.class_name or self.pipeline.name)
         return is_own and all(held is not None if value == NOT_NULL else held == value for held, value in found)
 
@@ -160,7 +160,7 @@ WAN_5B = replace(
     source=WAN_CONFIGS,
     defaults={"height": 704, "width": 1280, "num_frames": 121},
     shifts=(5.0, 5.0, 3.0),
-    where={"expand_timesteps": True},
+    config_values={"expand_timesteps": True},
     image_pipeline=WAN_IMAGE,
 )
 # Distilled with DMD: three steps without guidance, each of which begins with fresh noise.
@@ -177,7 +177,7 @@ TURBO_LEVELS = (0.93378, 0.8529, 0.60898, 0.0)
 TURBO_WAN: Values = {
     "source": "turbodiffusion/inference of thu-ml/TurboDiffusion",
     "shifts": (8.0, 8.0, 3.0),
-    "where": {"transformer.sla_topk": NOT_NULL},
+    "config_values": {"transformer.sla_topk": NOT_NULL},
     "sparse": SparseConfig(SLA, 0.9),
 }
 STILL_2: Values = {
@@ -198,12 +198,12 @@ FROM_TEXT: tuple[ModelKind, ...] = (
         defaults={"num_inference_steps": 40, "guidance_scale": 4.0},
         settings={**WAN_21.settings, "guidance_scale_2": 3.0},
         shifts=(12.0, 12.0, 3.0),
-        where={"boundary_ratio": NOT_NULL},
+        config_values={"boundary_ratio": NOT_NULL},
     ),
     WAN_21,
     replace(WAN_5B, title="FastWan 2.2 5B", **FAST_WAN),
     replace(FAST_WAN_21, title="TurboWan 2.1", settings={**TURBO_STEPS, "sigmas": (0.98765, *TURBO_LEVELS)}, **TURBO_WAN),
-    replace(FAST_WAN_21, sparse=SparseConfig(VSA, 0.9), where={"transformer.num_layers": 40}),  # 14B
+    replace(FAST_WAN_21, sparse=SparseConfig(VSA, 0.9), config_values={"transformer.num_layers": 40}),  # 14B
     FAST_WAN_21,
     replace(
         WAN_21,
@@ -220,7 +220,7 @@ FROM_TEXT: tuple[ModelKind, ...] = (
         title="FLUX.2 klein",
         source="its model card",
         settings={"num_inference_steps": 4, "guidance_scale": 1.0},
-        where={"is_distilled": True},
+        config_values={"is_distilled": True},
         guidance="none",
     ),
     KLEIN_BASE,
@@ -234,7 +234,7 @@ FROM_TEXT: tuple[ModelKind, ...] = (
         in_float8=(0.54, 0.67),
         max_frames=121,
         defaults={"height": 480, "width": 848, "max_sequence_length": 1000},
-        where={"transformer.target_size": 640},
+        config_values={"transformer.target_size": 640},
     ),
     ModelKind(
         HUNYUAN,
@@ -266,7 +266,7 @@ FROM_TEXT: tuple[ModelKind, ...] = (
         in_float8=(0.55, 0.5),
         defaults={"height": 1024, "width": 1024, "num_inference_steps": 8, "guidance_scale": 0.0},
         source=EXAMPLE,
-        where={"scheduler.shift": 3.0},
+        config_values={"scheduler.shift": 3.0},
         unguided=0.0,
     ),
     ModelKind(
@@ -288,7 +288,7 @@ FROM_TEXT: tuple[ModelKind, ...] = (
         in_float8=(0.62, 0.64),
         defaults={"height": 1024, "width": 1024, "num_inference_steps": 4, "guidance_scale": 1.0},
         source=EXAMPLE,
-        where={"transformer.guidance_embeds": False},
+        config_values={"transformer.guidance_embeds": False},
         tokenizer="tokenizer_2",
         guidance="none",
     ),
@@ -341,7 +341,7 @@ FROM_TEXT: tuple[ModelKind, ...] = (
         in_float8=(0.62, 0.57),
         max_frames=161,
         defaults={"height": 768, "width": 1360, "num_frames": 81},
-        where={"transformer.patch_size_t": 2},
+        config_values={"transformer.patch_size_t": 2},
         is_flow=False,
         latents="b t c h w",
     ),
@@ -381,7 +381,7 @@ FROM_TEXT: tuple[ModelKind, ...] = (
         max_frames=121,
         source=EXAMPLE,
         settings={"negative_prompt": KANDINSKY_NEGATIVE},
-        where={"transformer.attention_type": "regular"},
+        config_values={"transformer.attention_type": "regular"},
         latents="b t h w c",
     ),
 )
@@ -420,7 +420,7 @@ KINDS = (
         source="generate.py of Wan-Video/Wan2.1",
         defaults={"height": 720, "width": 1280},
         shifts=(16.0, 16.0, 3.0),
-        where={"transformer.pos_embed_seq_len": NOT_NULL},
+        config_values={"transformer.pos_embed_seq_len": NOT_NULL},
         needs=("image", "last_frame"),
         min_frames=5,
     ),

@@ -48,7 +48,7 @@ class LoopState:
       Later steps reuse both instead of drawing the noise again.
     - `predicted_clean`: the clean latents that the last step predicted, for previews and drafts.
     - `cached`: results of the last step's passes, for the block cache or for passes that the next step skips.
-    - `asked`: the transformer's arguments for each cached pass, from which its result can be recomputed.
+    - `pass_inputs`: the transformer's arguments for each cached pass, from which its result can be recomputed.
     - `guidance`: how each step is guided, if the request guides only some steps.
     """
 
@@ -62,7 +62,7 @@ class LoopState:
     prepared: tuple[Any, Tensor] | None = None
     predicted_clean: Tensor | None = None
     cached: Mapping[PassKey, BlockResiduals] = field(default_factory=dict[PassKey, BlockResiduals])
-    asked: Mapping[PassKey, Arguments] = field(default_factory=dict[PassKey, Arguments])
+    pass_inputs: Mapping[PassKey, Arguments] = field(default_factory=dict[PassKey, Arguments])
     guidance: tuple[StepGuidance, ...] = ()
 
     @property
@@ -185,7 +185,7 @@ class _Step:
         self._numbers = itertools.count()  # of the passes that the pipeline asks for
         self._negative: Callable[[], Tensor | None] = lambda: None
         self._predicted: dict[PassKey, Predicted] = {}
-        self._asked: dict[PassKey, Arguments] = {}
+        self._pass_inputs: dict[PassKey, Arguments] = {}
         self._fresh: dict[str, Any] = {}  # the scheduler's attributes before its first step
 
     def prepare(self, prepare: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
@@ -242,7 +242,7 @@ class _Step:
             self._predicted[pass_key] = predicted
             if predicted.computed is not None:
                 is_known = predicted.computed is state.cached.get(pass_key)
-                self._asked[pass_key] = state.asked[pass_key] if is_known else _copied(*passes[pass_key])
+                self._pass_inputs[pass_key] = state.pass_inputs[pass_key] if is_known else _copied(*passes[pass_key])
 
     def advance(self, scheduler: Any, step: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
         if getattr(scheduler, "begin_index", 0) is None:
@@ -273,7 +273,7 @@ class _Step:
             carried=carried,
             predicted_clean=_predict_clean(scheduler, signature(step).bind(*args, **kwargs).arguments, stepped, step=state.taken),
             cached={pass_key: each.computed for pass_key, each in self._predicted.items() if each.computed is not None},
-            asked=self._asked,
+            pass_inputs=self._pass_inputs,
         )
         return stepped if taken == steps else stop()
 

@@ -18,7 +18,7 @@ from aiprod_components.lora.files import Lora
 class OutlinedDiffusers(OutlinedLoras, DiffusersFamily):
     """A family whose networks and LoRAs are outlines: they have the real shapes, but no data."""
 
-    def load(self, name: str, *, used: str | None = None, conversion: Conversion | None = None) -> nn.Module:
+    def load(self, name: str, *, used_submodule: str | None = None, conversion: Conversion | None = None) -> nn.Module:
         network = as_quantized(self.outline(name), self.quantized_bytes(name))
         if type(network).__name__ == "MochiTransformer3DModel":
             _run_on_the_host(network.get_submodule("rope"))  # it uses autocast, which the meta device does not support
@@ -41,8 +41,8 @@ def outline(family: DiffusersFamily) -> Family:
 def _run_on_the_host(layer: nn.Module) -> None:
     """Run a layer on the CPU, and move its results back to the meta device."""
 
-    def leave(_: nn.Module, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
+    def move_to_cpu(_: nn.Module, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
         return tuple(each.cpu() if isinstance(each, Tensor) else each for each in args), kwargs | {"device": torch.device("cpu")}
 
-    layer.register_forward_pre_hook(leave, with_kwargs=True)
-    layer.register_forward_hook(lambda _, __, made: tuple(each.to("meta") for each in made))
+    layer.register_forward_pre_hook(move_to_cpu, with_kwargs=True)
+    layer.register_forward_hook(lambda _, __, outputs: tuple(each.to("meta") for each in outputs))

@@ -23,28 +23,28 @@ def noise_levels(schedule: Schedule, *, steps: int, own_shift: float | None) -> 
     return shift * unshifted / (1 + (shift - 1) * unshifted)
 
 
-def make_scheduler(own: Any, schedule: Schedule, *, steps: int) -> Any:
-    """Return a new scheduler for a request. `own` is the model's scheduler.
+def make_scheduler(model_scheduler: Any, schedule: Schedule, *, steps: int) -> Any:
+    """Return a new scheduler for a request. `model_scheduler` is the model's scheduler.
 
-    If the request changes nothing, or only the flow shift, the result is a copy of `own`, as in diffusers' examples.
+    If the request changes nothing, or only the flow shift, the result is a copy of `model_scheduler`, as in diffusers' examples.
     Otherwise it is a UniPC or Euler scheduler with the levels of `noise_levels`.
     """
     from diffusers.schedulers.scheduling_flow_match_euler_discrete import FlowMatchEulerDiscreteScheduler as Euler
     from diffusers.schedulers.scheduling_unipc_multistep import UniPCMultistepScheduler as UniPC
 
-    shift_name = "flow_shift" if "flow_shift" in own.config else "shift"
-    is_unipc = schedule.sampler == "unipc" or (schedule.sampler is None and isinstance(own, UniPC))
+    shift_name = "flow_shift" if "flow_shift" in model_scheduler.config else "shift"
+    is_unipc = schedule.sampler == "unipc" or (schedule.sampler is None and isinstance(model_scheduler, UniPC))
     # The model's scheduler fits if the request has no sigmas, and names no sampler or the UniPC that the model has.
-    if schedule.sigmas is None and (schedule.sampler is None or (is_unipc and isinstance(own, UniPC))):
+    if schedule.sigmas is None and (schedule.sampler is None or (is_unipc and isinstance(model_scheduler, UniPC))):
         if schedule.flow_shift is None:
-            return copy.deepcopy(own)
+            return copy.deepcopy(model_scheduler)
         changed: dict[str, Any] = {shift_name: schedule.flow_shift, "use_dynamic_shifting": False}
-        return own.from_config(own.config, **changed)
-    levels = noise_levels(schedule, steps=steps, own_shift=own.config.get(shift_name))
+        return model_scheduler.from_config(model_scheduler.config, **changed)
+    levels = noise_levels(schedule, steps=steps, own_shift=model_scheduler.config.get(shift_name))
     scheduler: Any = (
         UniPC(prediction_type="flow_prediction", use_flow_sigmas=True)
         if is_unipc
-        else Euler(invert_sigmas=own.config.get("invert_sigmas", False), stochastic_sampling=schedule.sampler == "lcm")
+        else Euler(invert_sigmas=model_scheduler.config.get("invert_sigmas", False), stochastic_sampling=schedule.sampler == "lcm")
     )
     # Force our levels: Wan's pipelines pass none to `set_timesteps`, and other pipelines pass their own.
     set_levels = scheduler.set_timesteps

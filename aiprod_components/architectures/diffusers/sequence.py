@@ -41,10 +41,10 @@ def shard_tokens(transformer: Any, group: dist.ProcessGroup) -> Shards:
     patch = transformer.config.patch_size
 
     # Before each pass: divide the tokens among the ranks, and keep this rank's timesteps.
-    def divide(_: nn.Module, args: tuple[()], given: dict[str, Any]) -> tuple[tuple[()], dict[str, Any]]:
-        shards.divide(given["hidden_states"].shape[2:].numel() // torch.Size(patch).numel())
-        timestep = given["timestep"]  # Wan 2.2 5B has one for each token
-        return args, given | ({"timestep": shards.of(timestep, dim=1)} if timestep.ndim == 2 else {})
+    def divide(_: nn.Module, args: tuple[()], kwargs: dict[str, Any]) -> tuple[tuple[()], dict[str, Any]]:
+        shards.divide(kwargs["hidden_states"].shape[2:].numel() // torch.Size(patch).numel())
+        timestep = kwargs["timestep"]  # Wan 2.2 5B has one for each token
+        return args, kwargs | ({"timestep": shards.of(timestep, dim=1)} if timestep.ndim == 2 else {})
 
     # After the patch embedding: keep this rank's tokens.
     def own_tokens(_: nn.Module, __: Any, grid: Float[Tensor, "B C T H W"]) -> Float[Tensor, "B C s"]:
@@ -53,7 +53,7 @@ def shard_tokens(transformer: Any, group: dist.ProcessGroup) -> Shards:
 
     transformer.register_forward_pre_hook(divide, with_kwargs=True, prepend=True)  # before equal timesteps are grouped
     transformer.rope.register_forward_hook(lambda _, __, rotation: tuple(shards.of(part, dim=1) for part in rotation))
-    transformer.proj_out.register_forward_hook(lambda _, __, own: shards.all_tokens(own))
+    transformer.proj_out.register_forward_hook(lambda _, __, output: shards.all_tokens(output))
     for name, module in transformer.named_modules():
         if name.endswith("patch_embedding"):
             module.register_forward_hook(own_tokens)

@@ -57,8 +57,8 @@ def attend_sparsely(transformer: Any, sparse: SparseConfig) -> None:
     attention = ATTENTIONS[sparse.method](sparse.sparsity)
     patch = transformer.config.patch_size
 
-    def begin(_: nn.Module, __: Any, given: dict[str, Any]) -> None:
-        latents = given["hidden_states"]
+    def begin(_: nn.Module, __: Any, kwargs: dict[str, Any]) -> None:
+        latents = kwargs["hidden_states"]
         attention.begin(tuple(side // each for side, each in zip(latents.shape[2:], patch, strict=True)), latents.device)
 
     for layer in layers:

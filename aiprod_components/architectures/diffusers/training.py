@@ -56,7 +56,7 @@ class WanNetwork:
         self._device = placement.device
         transformer: Any = family.load(name)
         options = place_for_training(transformer, family.options, placement)
-        self.module: nn.Module = prepare_transformer(transformer, options, device=self._device, moved=not placement.sharded)
+        self.module: nn.Module = prepare_transformer(transformer, options, device=self._device, move_to_device=not placement.sharded)
         self.blocks: Sequence[nn.Module] = tuple(transformer.blocks)
 
     def predict(

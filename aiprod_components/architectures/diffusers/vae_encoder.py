@@ -104,7 +104,7 @@ class DiffusersVAEEncoder:
             images = {"image": media.first, "last_image": media.last}
             given = {name: each for name, each in images.items() if each is not None}
         if self._wan is not None:
-            self._wan.presumed = _certain_repeats(media.call)
+            self._wan.assumed_repeats = _certain_repeats(media.call)
         prompt = cast(TensorTree, media.call.prompt_embeds).open(self._device)
         encoded = self._pipeline.encode_image(media.call.video, prompt, given, processed)
         progress.advance(1, 1)
@@ -122,7 +122,7 @@ class DiffusersVAEEncoder:
 def _certain_repeats(call: EncodeFirstFrame) -> list[bool]:
     """Return for each frame but the first whether it equals the one before, whatever the given images show."""
     is_still = not any(isinstance(each, Footage) for each in (call.footage, call.mask))
-    changes = {frame for frame, media in ((1, call.picture), (call.video.num_frames - 1, call.last)) if media is not None}
+    changes = {frame for frame, image in ((1, call.picture), (call.video.num_frames - 1, call.last)) if image is not None}
     return [is_still and frame not in changes for frame in range(1, call.video.num_frames)]
 
 

@@ -37,12 +37,12 @@ def project_padding_once(transformer: Any) -> None:
     """
     processors = [layer.processor for name, layer in transformer.named_modules() if name.endswith(".attn2")]
 
-    def cut(_: nn.Module, args: tuple[Any, ...], given: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
-        prompt = given["encoder_hidden_states"]
+    def cut(_: nn.Module, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
+        prompt = kwargs["encoder_hidden_states"]
         repeats = max(_count_padding(prompt) - 1, 0)
         for processor in processors:
             processor.repeats = repeats
-        return args, given | {"encoder_hidden_states": prompt[:, : prompt.shape[1] - repeats]}
+        return args, kwargs | {"encoder_hidden_states": prompt[:, : prompt.shape[1] - repeats]}
 
     transformer.register_forward_pre_hook(cut, with_kwargs=True)
 

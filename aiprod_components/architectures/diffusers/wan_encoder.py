@@ -52,7 +52,7 @@ class _Layer:
 class WanEncoder(nn.Module):
     """A replacement for a VAE's `encode` that reuses its layers.
 
-    Frames on the meta device have no values to compare. For that case, the caller sets `presumed`: for each frame but
+    Frames on the meta device have no values to compare. For that case, the caller sets `assumed_repeats`: for each frame but
     the first, whether it equals the previous frame.
     """
 
@@ -60,12 +60,12 @@ class WanEncoder(nn.Module):
         super().__init__()
         self.layers = vae.encoder
         self.quant_conv = vae.quant_conv
-        self.presumed: Sequence[bool] = ()
+        self.assumed_repeats: Sequence[bool] = ()
         self._patch = vae.config.patch_size or 1
         wan_layers.put_channels_last(self.layers)
 
     def forward(self, video: Float[Tensor, "1 3 T H W"]) -> Any:
-        repeats = self.presumed if video.is_meta else find_repeats(video)
+        repeats = self.assumed_repeats if video.is_meta else find_repeats(video)
         return as_encoded(self.quant_conv(_encode(self.layers, video, repeats, patch=self._patch)).contiguous())
 
 

@@ -19,16 +19,16 @@ def group_timesteps(transformer: nn.Module, embedder: nn.Module, *, for_last_nor
     """
     repeats = 1  # how often the last norm's rows must be repeated in the current pass
 
-    def group(_: nn.Module, args: tuple[Any, ...], given: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
+    def group(_: nn.Module, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
         nonlocal repeats
         repeats = 1
-        timestep = given["timestep"]
+        timestep = kwargs["timestep"]
         if timestep.ndim != 2:
-            return args, given
+            return args, kwargs
         length = group_length(timestep)
         if length < timestep.shape[1]:  # a single group is broadcast
             repeats = length
-        return args, given | {"timestep": timestep[:, ::length]}
+        return args, kwargs | {"timestep": timestep[:, ::length]}
 
     def repeat(_: nn.Module, __: Any, results: tuple[Any, ...]) -> tuple[Any, ...]:
         repeated = list(results)

@@ -194,8 +194,11 @@ class FolderFamily(Family):
             form.reshape(network, {own: header[key].shape for own, key in select_keys(header, name, form).items()})
         return network
 
-    def load(self, name: str, *, used: str | None = None, conversion: "Conversion | None" = None) -> "nn.Module":
-        """Load a part for inference; `used` as for `load_network`. Raises CheckpointError when its weights are missing or do not fit."""
+    def load(self, name: str, *, used_submodule: str | None = None, conversion: "Conversion | None" = None) -> "nn.Module":
+        """Load a part for inference. Raises CheckpointError when its weights are missing or do not fit.
+
+        With `used_submodule`, only the weights of that submodule must be complete.
+        """
         if name in self.components:
             return self.components[name].load(name, self.folder_of(name))
         from aiprod_components.architectures.hf.networks import seed_noise
@@ -217,10 +220,12 @@ class FolderFamily(Family):
 
         with seen.reading():
             if single is None:
-                unread = open_network(self.part(name), kind, dtype=dtype, used=used, extension=extension)
+                unread = open_network(self.part(name), kind, dtype=dtype, used_submodule=used_submodule, extension=extension)
             else:
                 form = self.file_adapter_of(name)
-                unread = open_single_file(single, self.part(name), kind, dtype=dtype, used=used, extension=extension, form=form)
+                unread = open_single_file(
+                    single, self.part(name), kind, dtype=dtype, used_submodule=used_submodule, extension=extension, form=form
+                )
             return seed_noise(read_weights(unread, conversion, origin=origin))
 
     def origin_of(self, name: str) -> str:

@@ -39,12 +39,12 @@ def load_network(
     kind: tuple[str, str],
     *,
     dtype: torch.dtype,
-    used: str | None = None,
+    used_submodule: str | None = None,
     given: tuple[Path, Mapping[str, Tensor]] | None = None,
 ) -> nn.Module:
     """Load a network for inference. Raises CheckpointError when weights are missing or do not fit.
 
-    `path` is the network's folder, and `kind` its library and class name. If `used` names a submodule, only that
+    `path` is the network's folder, and `kind` its library and class name. If `used_submodule` names a submodule, only that
     submodule's weights must be complete. To load a transformers network from a single file instead, pass the file as
     `path`, and the folder of its config and the file's tensors as `given`.
     """
@@ -64,7 +64,7 @@ def load_network(
             None if given else path, dtype=dtype, local_files_only=True, output_loading_info=True, **options
         )
     for key, error in LOAD_ERRORS.items():
-        if names := _relevant(report[key], used=used):
+        if names := _relevant(report[key], used_submodule=used_submodule):
             more = f" and {len(names) - 1} more" if len(names) > 1 else ""
             raise CheckpointError(
                 f"{path} {error.format(name=names[0] + more)}; fetch its weights and its config.json again, from one checkpoint"
@@ -101,10 +101,10 @@ def read_tensors(path: Path, names: Collection[str]) -> dict[str, Tensor]:
     return found
 
 
-def _relevant(reported: Iterable[Any], *, used: str | None) -> list[str]:
+def _relevant(reported: Iterable[Any], *, used_submodule: str | None) -> list[str]:
     """Return the reported names that results depend on. For other shapes the report holds tuples that begin with the name."""
     names = sorted(each if isinstance(each, str) else each[0] for each in reported)
-    return [name for name in names if (used is None or used in name.split(".")) and not UNUSED_GATE_LAYERS.search(name)]
+    return [name for name in names if (used_submodule is None or used_submodule in name.split(".")) and not UNUSED_GATE_LAYERS.search(name)]
 
 
 @contextmanager

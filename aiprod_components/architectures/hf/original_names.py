@@ -52,8 +52,8 @@ class OriginalNames:
             keys = dict(layer.keys)
             if "magnitude" in keys and stored[keys["magnitude"]][0] == 1:  # DoRA magnitudes per column span all the joined layers
                 skipped.append(keys.pop("magnitude"))
-            for part, original in zip(parts, rows, strict=True):
-                layers[part] = replace(layer, shape=(known[part][0], *layer.shape[1:]), keys=keys, rows=original)
+            for part, part_rows in zip(parts, rows, strict=True):
+                layers[part] = replace(layer, shape=(known[part][0], *layer.shape[1:]), keys=keys, rows=part_rows)
         return Layout(layers, tuple(skipped))
 
     def _rows(self, name: str, layer: Layer, parts: Sequence[str], known: Shapes) -> Sequence[Rows] | None:

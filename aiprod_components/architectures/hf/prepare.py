@@ -16,14 +16,14 @@ from aiprod_components.kernels.graphs import graph_blocks
 RECOMPILE_LIMIT = 64
 
 
-def prepare_transformer(transformer: Any, options: ComputeOptions, *, device: torch.device, moved: bool = True) -> Any:
+def prepare_transformer(transformer: Any, options: ComputeOptions, *, device: torch.device, move_to_device: bool = True) -> Any:
     """Apply the options, except `cache`, in place and return the transformer. Raises ConfigError.
 
-    With `moved=False`, the transformer stays in RAM, and the caller moves it to the device. With the option
+    With `move_to_device=False`, the transformer stays in RAM, and the caller moves it to the device. With the option
     `compile`, the caller must install the LoRA hooks before the first pass (`LoraFuser.install_all_hooks`).
     """
     backend = choose_attention(options.attention, device, dtype=options.dtype)
-    place_transformer(transformer, options, device=device if moved else torch.device("cpu"))
+    place_transformer(transformer, options, device=device if move_to_device else torch.device("cpu"))
     use_attention(transformer, backend, device=device, has_graphs=options.cuda_graphs)
     if options.compile:
         compile_blocks(transformer)

@@ -61,14 +61,14 @@ class Shards:
         """Call an attention with this rank's heads of all tokens, and return the result for this rank's tokens."""
         if self.ranks == 1:
             return attend(*parts)
-        return self.by_tokens(attend(*self.by_heads(torch.cat(parts)).chunk(len(parts))))
+        return self.to_token_shards(attend(*self.to_head_shards(torch.cat(parts)).chunk(len(parts))))
 
-    def by_heads(self, x: Float[Tensor, "B s H D"]) -> Float[Tensor, "B S h D"]:
+    def to_head_shards(self, x: Float[Tensor, "B s H D"]) -> Float[Tensor, "B S h D"]:
         """Exchange this rank's tokens with all heads for all tokens with this rank's heads."""
         parts = rearrange(x, "b s (n h) d -> (n s) b h d", n=self.ranks)
         return rearrange(_exchange(self.group, parts, sent=[self.own] * self.ranks, received=self.sizes), "s b h d -> b s h d")
 
-    def by_tokens(self, x: Float[Tensor, "B S h D"]) -> Float[Tensor, "B s H D"]:
+    def to_token_shards(self, x: Float[Tensor, "B S h D"]) -> Float[Tensor, "B s H D"]:
         """Exchange all tokens with this rank's heads for this rank's tokens with all heads."""
         parts = _exchange(self.group, rearrange(x, "b s h d -> s b h d"), sent=self.sizes, received=[self.own] * self.ranks)
         return rearrange(parts, "(n s) b h d -> b s (n h) d", n=self.ranks)

@@ -53,56 +53,62 @@ class JointBlock(FusedBlock):
         self._perturbation = ("perturbation_mask", "all_perturbed") if block.perturbed_attn else ()
         self._modulates_prompt = block.cross_attn_adaln
 
-    def forward(self: Any, **given: Any) -> tuple[Tensor, Tensor]:
+    def forward(self: Any, **kwargs: Any) -> tuple[Tensor, Tensor]:
         # `temb*` are the timestep embeddings, which are added to the block's learned tables.
-        video_modulation = Modulation(*_rows(self.scale_shift_table, given["temb"]))
-        audio_modulation = Modulation(*_rows(self.audio_scale_shift_table, given["temb_audio"]))
-        video = self._attend_alone("", given, video_modulation, given["video_rotary_emb"], given["temb_prompt"])
-        audio = self._attend_alone("audio_", given, audio_modulation, given["audio_rotary_emb"], given["temb_prompt_audio"])
-        if given["use_a2v_cross_attention"] or given["use_v2a_cross_attention"]:
-            self._attend_across(video, audio, given)
+        video_modulation = Modulation(*_rows(self.scale_shift_table, kwargs["temb"]))
+        audio_modulation = Modulation(*_rows(self.audio_scale_shift_table, kwargs["temb_audio"]))
+        video = self._attend_alone("", kwargs, video_modulation, kwargs["video_rotary_emb"], kwargs["temb_prompt"])
+        audio = self._attend_alone("audio_", kwargs, audio_modulation, kwargs["audio_rotary_emb"], kwargs["temb_prompt_audio"])
+        if kwargs["use_a2v_cross_attention"] or kwargs["use_v2a_cross_attention"]:
+            self._attend_across(video, audio, kwargs)
         return _feed_forward(video, self.norm3, self.ff, video_modulation), _feed_forward(
             audio, self.audio_norm3, self.audio_ff, audio_modulation
         )
 
-    def _attend_alone(self, prefix: str, given: Arguments, by: Modulation, rotation: Rotation, prompt_time: Tensor | None) -> Residual:
-        """Let one stream, video or audio, attend to itself and to the prompt, modulated `by` these shifts, scales and gates.
+    def _attend_alone(
+        self, prefix: str, kwargs: Arguments, modulation: Modulation, rotation: Rotation, prompt_time: Tensor | None
+    ) -> Residual:
+        """Let one stream, video or audio, attend to itself and to the prompt, modulated `modulation` these shifts, scales and gates.
 
         The names of the stream's layers and arguments begin with `prefix`.
         """
         norm, attention, text_norm, text_attention = (getattr(self, prefix + name) for name in ("norm1", "attn1", "norm2", "attn2"))
-        x = Residual(given[f"{prefix}hidden_states"])
-        perturbation = {name: given[name] for name in self._perturbation}
-        mask = given[f"{prefix}self_attention_mask"]
-        x.add(attention(x.normalized(_norm(norm, by.shift, by.scale)), None, mask, rotation, **perturbation), by.gate)
+        x = Residual(kwargs[f"{prefix}hidden_states"])
+        perturbation = {name: kwargs[name] for name in self._perturbation}
+        mask = kwargs[f"{prefix}self_attention_mask"]
+        x.add(
+            attention(x.normalized(_norm(norm, modulation.shift, modulation.scale)), None, mask, rotation, **perturbation), modulation.gate
+        )
 
-        prompt = given[f"{prefix}encoder_hidden_states"]
+        prompt = kwargs[f"{prefix}encoder_hidden_states"]
         if self._modulates_prompt:
             shift, scale = _rows(getattr(self, f"{prefix}prompt_scale_shift_table"), prompt_time)
             prompt = normalize(prompt, Norm("none", shift=shift, scale=scale))
-        mask = given[f"{prefix}encoder_attention_mask"]
-        x.add(text_attention(x.normalized(_norm(text_norm, by.text_shift, by.text_scale)), prompt, mask), by.text_gate)
+        mask = kwargs[f"{prefix}encoder_attention_mask"]
+        x.add(
+            text_attention(x.normalized(_norm(text_norm, modulation.text_shift, modulation.text_scale)), prompt, mask), modulation.text_gate
+        )
         return x
 
-    def _attend_across(self: Any, video: Residual, audio: Residual, given: Arguments) -> None:
+    def _attend_across(self: Any, video: Residual, audio: Residual, kwargs: Arguments) -> None:
         """Let each stream attend to the other, as that was before either got its update."""
         video_table = self.video_a2v_cross_attn_scale_shift_table
         audio_table = self.audio_a2v_cross_attn_scale_shift_table
-        video_asks, video_answers = _cross_norms(self.audio_to_video_norm, video_table, given["temb_ca_scale_shift"])
-        audio_answers, audio_asks = _cross_norms(self.video_to_audio_norm, audio_table, given["temb_ca_audio_scale_shift"])
-        rotations = given["ca_video_rotary_emb"], given["ca_audio_rotary_emb"]
+        video_asks, video_answers = _cross_norms(self.audio_to_video_norm, video_table, kwargs["temb_ca_scale_shift"])
+        audio_answers, audio_asks = _cross_norms(self.video_to_audio_norm, audio_table, kwargs["temb_ca_audio_scale_shift"])
+        rotations = kwargs["ca_video_rotary_emb"], kwargs["ca_audio_rotary_emb"]
         heard = None
-        if given["use_a2v_cross_attention"]:
+        if kwargs["use_a2v_cross_attention"]:
             heard = self.audio_to_video_attn(video.normalized(video_asks), audio.normalized(audio_answers), None, *rotations)
-        if given["use_v2a_cross_attention"]:
+        if kwargs["use_v2a_cross_attention"]:
             seen = self.video_to_audio_attn(audio.normalized(audio_asks), video.normalized(video_answers), None, *rotations[::-1])
-            audio.add(seen, audio_table[4] + given["temb_ca_audio_gate"])
+            audio.add(seen, audio_table[4] + kwargs["temb_ca_audio_gate"])
         if heard is not None:
-            video.add(heard, video_table[4] + given["temb_ca_gate"])
+            video.add(heard, video_table[4] + kwargs["temb_ca_gate"])
 
 
-def _feed_forward(x: Residual, norm: nn.Module, layers: nn.Module, by: Modulation) -> Tensor:
-    x.add(layers(x.normalized(_norm(norm, by.ffn_shift, by.ffn_scale))), by.ffn_gate)
+def _feed_forward(x: Residual, norm: nn.Module, layers: nn.Module, modulation: Modulation) -> Tensor:
+    x.add(layers(x.normalized(_norm(norm, modulation.ffn_shift, modulation.ffn_scale))), modulation.ffn_gate)
     return x.total()
 
 

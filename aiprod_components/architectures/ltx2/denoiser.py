@@ -90,8 +90,8 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
     def run(
         self, call: Denoise | DenoiseAudio | Refine | Pause | ChooseDraft | PreparedSampling, progress: Progress
     ) -> Latents | AudioLatents:
-        unwrapped = PreparedSampling.of(call).call
-        return choose_draft(self, unwrapped, progress) if isinstance(unwrapped, ChooseDraft) else run_steps(self, call, progress)
+        bare_call = PreparedSampling.of(call).call
+        return choose_draft(self, bare_call, progress) if isinstance(bare_call, ChooseDraft) else run_steps(self, call, progress)
 
     def _draw_noise(self, call: Denoise | Refine) -> Drawn:
         """Draw the noisy tokens that a call starts from."""
@@ -100,15 +100,15 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
     @torch.inference_mode()
     def start(self, call: Denoise | DenoiseAudio | Refine | PreparedSampling) -> JointState:
         prepared = PreparedSampling.of(call)
-        unwrapped = prepared.call
+        bare_call = prepared.call
         grid = self._family.grid
         tokens = self._placeholders
-        if isinstance(unwrapped, DenoiseAudio):
-            positions, audio_positions = self._network.positions(placeholder_video(unwrapped.video, grid=grid, tokens=tokens))
-            return start_audio(unwrapped, grid=grid, positions=positions, audio_positions=audio_positions, tokens=tokens)
-        positions, audio_positions = self._network.positions(unwrapped.video)
-        drawn = prepared.drawn or self._draw_noise(unwrapped)
-        return start_joint(unwrapped, drawn, grid=grid, positions=positions, audio_positions=audio_positions)
+        if isinstance(bare_call, DenoiseAudio):
+            positions, audio_positions = self._network.positions(placeholder_video(bare_call.video, grid=grid, tokens=tokens))
+            return start_audio(bare_call, grid=grid, positions=positions, audio_positions=audio_positions, tokens=tokens)
+        positions, audio_positions = self._network.positions(bare_call.video)
+        drawn = prepared.drawn or self._draw_noise(bare_call)
+        return start_joint(bare_call, drawn, grid=grid, positions=positions, audio_positions=audio_positions)
 
     def kind(self, state: JointState) -> Hashable:
         loras = state.loras if self._family.options.compile else ()  # each set of rows would compile the blocks anew
@@ -142,21 +142,21 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
 
     def save_checkpoint(self, state: JointState) -> TensorTree:
         """Return a sampler checkpoint. It holds the block cache's inputs, not its results, which can take gigabytes."""
-        return make_checkpoint(state, noise=state.noise_state, asked=state.asked)
+        return make_checkpoint(state, noise=state.noise_state, asked=state.pass_inputs)
 
     @torch.inference_mode()
     def resume(self, state: JointState, checkpoint: TensorTree) -> JointState:
         """Restore a state from a checkpoint. With `cache` or before a skipped pass, this recomputes each cached pass once."""
         resumed, more = resume(state, checkpoint, device=self._device)
-        unwrapped: dict[Pass, PassInputs] = more.get("asked", {})
+        pass_inputs: dict[Pass, PassInputs] = more.get("asked", {})
         passes: dict[Pass, BlockResiduals] = {}
-        for step in {each[0] for each in unwrapped.values()}:  # in the original batches, since rounding depends on them
-            rows = [row_of(state, kind, *given) for kind, (then, *given) in unwrapped.items() if then == step]
+        for step in {each[0] for each in pass_inputs.values()}:  # in the original batches, since rounding depends on them
+            rows = [row_of(state, kind, *given) for kind, (then, *given) in pass_inputs.items() if then == step]
             rows = [replace(row, remembers=state.sampling.skips is not None) for row in rows]
             self._call_ranks("load_loras", state.loras)
             predicted = zip(rows, self._call_ranks("predict", rows, video=state.video), strict=True)
             passes |= {row.kind: each.computed for row, each in predicted if each.computed is not None}
-        return replace(resumed, noise_state=more["noise"].cpu(), block_cache=passes, asked=unwrapped)
+        return replace(resumed, noise_state=more["noise"].cpu(), block_cache=passes, pass_inputs=pass_inputs)
 
     @torch.inference_mode()
     def preview(self, before: JointState, after: JointState) -> UInt8[Tensor, "T h w 3"] | None:

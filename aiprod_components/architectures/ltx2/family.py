@@ -193,9 +193,9 @@ class LTX2Family(FolderFamily):
         part = COMPONENT_FOLDERS.get(name, name)
         return (self.part(part) / "config.json").is_file()
 
-    def load(self, name: str, *, used: str | None = None, conversion: "Conversion | None" = None) -> "nn.Module":
+    def load(self, name: str, *, used_submodule: str | None = None, conversion: "Conversion | None" = None) -> "nn.Module":
         """Load the network in the folder `name` for inference. Raises CheckpointError naming the file and the way out."""
-        return super().load(name, used=USED_SUBMODULE if name == "text_encoder" else used, conversion=conversion)
+        return super().load(name, used_submodule=USED_SUBMODULE if name == "text_encoder" else used_submodule, conversion=conversion)
 
     def class_of(self, name: str) -> tuple[str, str]:
         return class_of(self.folder, name)

@@ -45,8 +45,8 @@ class Row:
     """One guidance pass of one request, as a row of the transformer's batch."""
 
     kind: Pass
-    pictures: Float[Tensor, "1 S C"]  # the video tokens
-    sound: Float[Tensor, "1 L D"]  # the audio tokens
+    video_input: Float[Tensor, "1 S C"]  # the video tokens
+    audio_input: Float[Tensor, "1 L D"]  # the audio tokens
     sigma: Float[Tensor, ""]  # the noise level
     pinned: PinnedTokens | None  # the video tokens that conditioning holds fixed
     pinned_audio: PinnedTokens | None
@@ -145,8 +145,8 @@ class JointNetwork:
         if not self._family.options.reference and mask.all():
             mask = None  # any mask keeps attention from the fastest kernels
         arguments = dict[str, Any](
-            hidden_states=_batch([row.pictures for row in rows]).to(dtype),
-            audio_hidden_states=_batch([row.sound for row in rows]).to(dtype),
+            hidden_states=_batch([row.video_input for row in rows]).to(dtype),
+            audio_hidden_states=_batch([row.audio_input for row in rows]).to(dtype),
             encoder_hidden_states=torch.cat([embeds for embeds, _, _ in prompts]),
             audio_encoder_hidden_states=torch.cat([embeds for _, embeds, _ in prompts]),
             timestep=_token_timesteps(timestep, [row.pinned for row in rows]),
@@ -159,7 +159,7 @@ class JointNetwork:
             height=height,
             width=width,
             fps=video.frame_rate,
-            audio_num_frames=rows[0].sound.shape[1],
+            audio_num_frames=rows[0].audio_input.shape[1],
             video_coords=torch.cat([row.positions for row in rows]),
             audio_coords=torch.cat([row.audio_positions for row in rows]),
             isolate_modalities=kind == "isolated" or rows[0].is_audio_only,

@@ -96,7 +96,7 @@ class OutlinedLTX2(OutlinedLoras, LTX2Family):
         """None: once it is fused, it takes no memory."""
         return None
 
-    def load(self, name: str, *, used: str | None = None, conversion: Conversion | None = None) -> nn.Module:
+    def load(self, name: str, *, used_submodule: str | None = None, conversion: Conversion | None = None) -> nn.Module:
         if name in self.components:
             return self.outline(name)
         dtype = self.dtype_of(name)

@@ -34,10 +34,10 @@ class ShardedAttention(LTX2Attention):
             return super().attend(query, key, value, mask)
         # Every rank has all audio queries, so it only picks its heads of them, and gathers all heads of the result.
         if self._from_audio:
-            key, value = self._shards.by_heads(torch.cat([key, value])).chunk(2)
+            key, value = self._shards.to_head_shards(torch.cat([key, value])).chunk(2)
             return self._shards.all_heads(super().attend(self._shards.heads_of(query), key, value, mask))
-        query, key, value = self._shards.by_heads(torch.cat([query, key, value])).chunk(3)
-        return self._shards.by_tokens(super().attend(query, key, value, mask))
+        query, key, value = self._shards.to_head_shards(torch.cat([query, key, value])).chunk(3)
+        return self._shards.to_token_shards(super().attend(query, key, value, mask))
 
 
 def shard_tokens(transformer: nn.Module, group: dist.ProcessGroup) -> Shards:

@@ -42,7 +42,7 @@ class SharedBlocks:
             # A skipped block just returns the saved tokens.
             yield block if number >= self._starts[requests[0]] else lambda **_: saved
 
-    def _keep(self, rows: Mapping[int, int], block: Block, **given: Any) -> Streams:
+    def _keep(self, rows: Mapping[int, int], block: Block, **kwargs: Any) -> Streams:
         for request, row in rows.items():
-            self._saved[request] = given["hidden_states"][row, None], given["audio_hidden_states"][row, None]
-        return block(**given)
+            self._saved[request] = kwargs["hidden_states"][row, None], kwargs["audio_hidden_states"][row, None]
+        return block(**kwargs)

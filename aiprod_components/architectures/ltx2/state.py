@@ -78,10 +78,12 @@ class Stream:
 class JointState:
     """A request between two steps.
 
-    Guides are tokens after those of the video. `positions` are each token's start and end in seconds and pixels. With `is_audio_only` only
-    the audio is wanted, and no pass lets it attend to the video. `predicted_clean` are the clean video tokens that the last step predicted.
-    `block_cache` has the last full pass of each kind, with the option `cache` or before a skipped pass. `asked` has what each was computed
-    from, which is small enough for a checkpoint.
+    - `pictures`: the video's tokens, followed by any guide tokens.
+    - `positions`: each token's start and end, in seconds and pixels.
+    - `is_audio_only`: only the audio is wanted, so no pass lets it attend to the video.
+    - `predicted_clean`: the clean video tokens that the last step predicted.
+    - `block_cache`: the last full pass of each kind. It is kept with the option `cache`, or before a skipped pass.
+    - `pass_inputs`: the inputs of each cached pass. Unlike the results, they are small enough for a checkpoint.
     """
 
     pictures: Stream
@@ -97,7 +99,7 @@ class JointState:
     loras: tuple[LoraUse, ...]
     noise_state: UInt8[Tensor, "N"]
     block_cache: Mapping[Pass, BlockResiduals] = field(default_factory=dict[Pass, BlockResiduals])
-    asked: Mapping[Pass, PassInputs] = field(default_factory=dict[Pass, PassInputs])
+    pass_inputs: Mapping[Pass, PassInputs] = field(default_factory=dict[Pass, PassInputs])
     is_audio_only: bool = False
     predicted_clean: Float[Tensor, "1 S C"] | None = None
 

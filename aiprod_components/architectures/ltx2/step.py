@@ -23,20 +23,20 @@ class RunningStep(GuidedStep):
         sampling = state.sampling
         self._state = state
         # The inputs of each cached pass. A checkpoint stores these instead of the large results.
-        self._asked: dict[Pass, PassInputs] = dict(state.asked)
+        self._pass_inputs: dict[Pass, PassInputs] = dict(state.pass_inputs)
         self._generator = state.generator
-        self._images = start(state.pictures, state.pinned, sampling.guidance)
+        self._video = start(state.pictures, state.pinned, sampling.guidance)
         self._audio = start(state.sound, state.pinned_audio, sampling.audio_guidance)
-        super().__init__((self._images, self._audio), sampling, state.done, state.block_cache, is_cached=is_cached)
+        super().__init__((self._video, self._audio), sampling, state.done, state.block_cache, is_cached=is_cached)
 
     @property
-    def _question(self) -> tuple[Tensor, Tensor, Tensor]:
+    def _query(self) -> tuple[Tensor, Tensor, Tensor]:
         """The point at which the samplers need the next prediction: video tokens, audio tokens and noise level."""
-        return self._images.query.x, self._audio.query.x, self._images.query.sigma
+        return self._video.query.x, self._audio.query.x, self._video.query.sigma
 
     def rows(self) -> list[Row]:
         """Return one batch row for each guidance pass."""
-        rows = [row_of(self._state, kind, *self._question) for kind in self.passes]
+        rows = [row_of(self._state, kind, *self._query) for kind in self.passes]
         # Each row gets its cached result, if it may be skipped, and is told whether to cache its own.
         return [replace(row, computed=self.known(row.kind), remembers=self.remembers(row.kind)) for row in rows]
 
@@ -44,21 +44,21 @@ class RunningStep(GuidedStep):
         """Give the predictions to the samplers, and record the inputs of each newly cached pass."""
         for kind, each in predicted.items():
             if each.computed and each.computed is not self.block_cache.get(kind):
-                self._asked[kind] = self._state.done, *self._question
+                self._pass_inputs[kind] = self._state.done, *self._query
         super().answer(predicted)
 
     def result(self) -> JointState:
-        x, sigma = self._images.query
+        x, sigma = self._video.query
         return replace(
             self._state,
-            pictures=self._images.result(),
+            pictures=self._video.result(),
             sound=self._audio.result(),
             done=self._state.done + 1,
             noise_state=self._generator.get_state(),
             block_cache=self.block_cache,
-            asked={kind: each for kind, each in self._asked.items() if kind in self.block_cache},
+            pass_inputs={kind: each for kind, each in self._pass_inputs.items() if kind in self.block_cache},
             # The clean video tokens that this step predicts, for previews and drafts.
-            predicted_clean=x - sigma * self._images.answers[-1],
+            predicted_clean=x - sigma * self._video.answers[-1],
         )
 
 
@@ -75,8 +75,8 @@ def row_of(state: JointState, kind: Pass, images: Tensor, audio: Tensor, sigma: 
     guidance = state.sampling.guidance
     return Row(
         kind=kind,
-        pictures=images,
-        sound=audio,
+        video_input=images,
+        audio_input=audio,
         sigma=sigma,
         pinned=state.pinned,
         pinned_audio=state.pinned_audio,

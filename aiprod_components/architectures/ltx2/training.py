@@ -51,7 +51,7 @@ class LTX2Network:
         self._device = placement.device
         transformer: Any = family.load(family.transformer)
         options = place_for_training(transformer, family.options, placement)
-        transformer = prepare_transformer(transformer, options, device=self._device, moved=not placement.sharded)
+        transformer = prepare_transformer(transformer, options, device=self._device, move_to_device=not placement.sharded)
         self.module: nn.Module = transformer
         self.blocks: Sequence[nn.Module] = tuple(transformer.transformer_blocks)
 

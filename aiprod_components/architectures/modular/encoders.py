@@ -83,7 +83,7 @@ class _Encoder:
         prepared = call if isinstance(call, PreparedImages) else self.prepare(call, progress)
         made = prepared.made | self._encode(prepared.given | prepared.made, partial(progress.advance, 0, 1))
         progress.advance(1, 1)
-        outputs = {name: value for name, value in made.items() if name not in self._family.kind.unsent and _can_travel(value)}
+        outputs = {name: value for name, value in made.items() if name not in self._family.kind.unused_outputs and _can_travel(value)}
         return TensorTree.of((list(prepared.given), outputs), picture=prepared.first)
 
     def _read(self, images: Images, watch: ReportProgress) -> DecodedMedia:

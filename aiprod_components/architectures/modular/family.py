@@ -92,7 +92,7 @@ class ModularFamily(FolderFamily):
 
     def other_workflow(self, file: Path) -> str | None:
         """Return the workflow that a file's name is for, if that is not the served one."""
-        patterns = {name: rf"(?<![a-z])({each.named})(?![a-z])" for name, each in self.kind.workflows.items() if each.named}
+        patterns = {name: rf"(?<![a-z])({each.file_pattern})(?![a-z])" for name, each in self.kind.workflows.items() if each.file_pattern}
         named = [name for name, pattern in patterns.items() if re.search(pattern, file.name.lower())]
         return named[0] if len(named) == 1 and self.kind.workflows[named[0]] != self.workflow else None
 
@@ -112,7 +112,8 @@ class ModularFamily(FolderFamily):
         untaken = (field for field in (IMAGES_FIELD, VIDEOS_FIELD, AUDIOS_FIELD) if field not in self.max_references)
         of_none = dict.fromkeys(untaken, "takes no such references; leave them out")
         return {
-            field: f"{self.name} {reason}" for field, reason in (UNSUPPORTED_FIELDS | dict(self.kind.absent) | of_none | of_others).items()
+            field: f"{self.name} {reason}"
+            for field, reason in (UNSUPPORTED_FIELDS | dict(self.kind.unsupported_fields) | of_none | of_others).items()
         }
 
     @property

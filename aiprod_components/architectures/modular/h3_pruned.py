@@ -50,13 +50,13 @@ class CurveProjection(nn.Linear):
 
 
 class CurveModulation(nn.Module):
-    """Replaces the block's `adaln_proj` (`whole`). Each modulation has a row for every pair of a timestep and a modality."""
+    """Replaces the block's `adaln_proj` (`original`). Each modulation has a row for every pair of a timestep and a modality."""
 
-    def __init__(self, whole: Any, rank: int) -> None:
+    def __init__(self, original: Any, rank: int) -> None:
         super().__init__()
-        self.hidden_size: int = whole.hidden_size
-        self.linear = CurveProjection(rank, whole.linear.out_features)
-        self._dtype = whole.linear.weight.dtype
+        self.hidden_size: int = original.hidden_size
+        self.linear = CurveProjection(rank, original.linear.out_features)
+        self._dtype = original.linear.weight.dtype
 
     def forward(self, temb: Float[Tensor, "T R"]) -> tuple[Tensor, ...]:
         rows = self.linear(temb).to(self._dtype).view(-1, MODULATIONS * self.hidden_size)
@@ -66,10 +66,10 @@ class CurveModulation(nn.Module):
 class CurveNormOut(nn.Module):
     """Normalizes the last block's tokens, and modulates each by its time."""
 
-    def __init__(self, whole: Any, rank: int) -> None:
+    def __init__(self, original: Any, rank: int) -> None:
         super().__init__()
-        self.norm: nn.Module = whole.norm
-        self.linear = CurveProjection(rank, whole.linear.out_features)
+        self.norm: nn.Module = original.norm
+        self.linear = CurveProjection(rank, original.linear.out_features)
 
     def forward(self, hidden_states: Float[Tensor, "B S D"], temb: Float[Tensor, "T R"], timestep_indices: Int[Tensor, " S"]) -> Tensor:
         shift, scale = self.linear(temb).to(hidden_states.dtype).chunk(2, dim=-1)

@@ -30,14 +30,14 @@ class Workflow:
     """One way to serve a model, with its own transformer.
 
     `networks` lists each stage's networks. `takes` and `needs` are the media fields that requests may and must have.
-    `named` is a regex that recognizes this workflow's weight files by name, since the weights of all workflows have
+    `file_pattern` is a regex that recognizes this workflow's weight files by name, since the weights of all workflows have
     the same shapes.
     """
 
     networks: Mapping[str, tuple[str, ...]]
     takes: tuple[str, ...]
     needs: tuple[str, ...] = ()
-    named: str | None = None
+    file_pattern: str | None = None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -60,8 +60,8 @@ class ModelKind:
     - `references`: how it takes reference images, videos and audio, if it does.
     - `memory_images`: how many reference images a model without `references` takes. These are cropped like frames,
       and the text encoder does not see them.
-    - `unsent`: encoder outputs that no later stage reads.
-    - `absent`: request fields that it refuses in addition to those that all models refuse, each with the reason.
+    - `unused_outputs`: encoder outputs that no later stage reads.
+    - `unsupported_fields`: request fields that it refuses in addition to those that all models refuse, each with the reason.
     - `text_tokens`: how many tokens of a prompt it reads, if not all.
     - `prompt_form`: the name of the structured format that its prompts should have.
     - `original_names`: how its original code, and so most LoRAs, name the transformer's layers.
@@ -92,8 +92,8 @@ class ModelKind:
     steps: int
     references: ReferenceRules | None = None
     memory_images: int = 0
-    unsent: tuple[str, ...] = ()
-    absent: Mapping[str, str] = field(default_factory=dict[str, str])
+    unused_outputs: tuple[str, ...] = ()
+    unsupported_fields: Mapping[str, str] = field(default_factory=dict[str, str])
     text_tokens: int | None = None
     prompt_form: str | None = None
     original_names: OriginalNames = NO_OTHER_NAMES
@@ -159,13 +159,13 @@ H3 = ModelKind(
         "fl2va": Workflow(
             H3_STAGES | {"vae_encoder": ("vae",), "denoiser": ("transformer",)},
             takes=("image", "first_frame_model", "last_frame"),
-            named=r"fl2va?",
+            file_pattern=r"fl2va?",
         ),
         "ref2va": Workflow(
             H3_STAGES | {"vae_encoder": ("vae", "audio_vae"), "denoiser": ("transformer_ref",)},
             takes=(IMAGES_FIELD, VIDEOS_FIELD, AUDIOS_FIELD),
             needs=(IMAGES_FIELD,),  # or videos
-            named=r"ref2va?|omni[ _-]?ref",
+            file_pattern=r"ref2va?|omni[ _-]?ref",
         ),
     },
     configs={
@@ -199,7 +199,7 @@ H3 = ModelKind(
     references=ReferenceRules(
         max_by_field={IMAGES_FIELD: 9, VIDEOS_FIELD: 3, AUDIOS_FIELD: 3},
         max_total=12,
-        widest=4,
+        max_aspect_ratio=4,
         image_tokens=64 * 114,  # 16:9 at a short side of 2048
         canvas_short_edge=768,
         canvas_max_pixels=768 * 1344,
@@ -273,8 +273,8 @@ ECHO = ModelKind(
     video=VideoShape(241, 736, 1280, 25.0),
     steps=8,
     memory_images=7,
-    unsent=("prompt_embeds", "prompt_attention_mask"),  # 385 MB, of which the connectors make 13
-    absent={"flow_shift": "has its own schedule; leave it out", "last_frame": "takes only a first frame; leave it out"},
+    unused_outputs=("prompt_embeds", "prompt_attention_mask"),  # 385 MB, of which the connectors make 13
+    unsupported_fields={"flow_shift": "has its own schedule; leave it out", "last_frame": "takes only a first frame; leave it out"},
     text_tokens=1024,
     memory_factor=2.4,
     float8_fractions={"text_encoder": 0.64, "denoiser": 0.51},

@@ -51,7 +51,7 @@ def load_transformer(family: ModularFamily, name: str, *, device: torch.device) 
         # moves the rest to the device (see `h3_modulations.py`).
         if family.options.offload == CONDITIONING_OFFLOAD and family.kind.precomputed is not None:
             check_device(family.options, device)
-            prepare_transformer(transformer, family.options.changed(offload="none"), device=device, moved=False)
+            prepare_transformer(transformer, family.options.changed(offload="none"), device=device, move_to_device=False)
             transformer.modulations = Modulations(transformer, device)
         else:
             prepare_transformer(transformer, family.options, device=device)

@@ -19,7 +19,7 @@ VISION_ARGUMENTS = ("pixel_values", "image_grid_thw", "pixel_values_videos", "vi
 class OutlinedModular(OutlinedLoras, ModularFamily):
     """A family whose networks and LoRAs are outlines: they have the real shapes, but no data."""
 
-    def load(self, name: str, *, used: str | None = None, conversion: Conversion | None = None) -> nn.Module:
+    def load(self, name: str, *, used_submodule: str | None = None, conversion: Conversion | None = None) -> nn.Module:
         network: Any = as_quantized(self.outline(name), self.quantized_bytes(name))
         if name == "text_encoder":
             network.base_model.register_forward_pre_hook(_drop_vision_arguments, with_kwargs=True)

@@ -26,7 +26,7 @@ class ReferenceRules:
     """How a model takes references. The model folder's index file may override the two `canvas_*` fields.
 
     - `max_by_field`, `max_total`: how many references a request may have, in each field and in total.
-    - `widest`: the max ratio between the sides of an image or a video.
+    - `max_aspect_ratio`: the max ratio between the sides of an image or a video.
     - `image_tokens`: the tokens that a 16:9 image takes, in the text encoder and again in the VAE. A squarer image
       counts the same, and a more elongated one counts more.
     - `canvas_short_edge`, `canvas_max_pixels`: a reference video is scaled so that its short side has this length, or
@@ -38,7 +38,7 @@ class ReferenceRules:
 
     max_by_field: Mapping[str, int]
     max_total: int
-    widest: int
+    max_aspect_ratio: int
     image_tokens: int
     canvas_short_edge: int
     canvas_max_pixels: int
@@ -155,7 +155,7 @@ class References:
                 yield f"{field}: {total:.1f} s are used in all, and the model is made for {maximum:g} s at most; shorten them"
 
     def _check_aspect(self, aspect: float | None, *, field: str, index: int) -> None:
-        widest = self.rules.widest
+        widest = self.rules.max_aspect_ratio
         if aspect is not None and not 1 / widest <= aspect <= widest:
             message = f"{field}.{index} must be within 1:{widest} and {widest}:1, got {aspect:.3g}:1; crop it"
             raise InvalidRequestError(message, field=field)

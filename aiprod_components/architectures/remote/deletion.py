@@ -21,27 +21,27 @@ MAX_TRIES = 240
 
 
 class Deleter:
-    """Deletes a job as soon as `when()` is true. Retries run in a daemon thread for each job."""
+    """Deletes a job as soon as `may_delete()` is true. Retries run in a daemon thread for each job."""
 
     def __init__(self, client: EngineClient, overlaps: Overlaps | None) -> None:
         self._client = client
         self._overlaps = overlaps
 
-    def delete(self, job: Job, *, when: Callable[[], bool]) -> None:
-        if not (when() and self._try(job)):
-            Thread(target=self._go_on, args=(job, when), name="deleting", daemon=True).start()
+    def delete(self, job: Job, *, may_delete: Callable[[], bool]) -> None:
+        if not (may_delete() and self._try_delete(job)):
+            Thread(target=self._retry, args=(job, may_delete), name="deleting", daemon=True).start()
 
-    def _go_on(self, job: Job, when: Callable[[], bool]) -> None:
-        """Retry with backoff, until `when()` has become true and the deletion is settled, or the tries run out."""
+    def _retry(self, job: Job, may_delete: Callable[[], bool]) -> None:
+        """Retry with backoff, until `may_delete()` has become true and the deletion is settled, or the tries run out."""
         is_due = False
         for tries in range(MAX_TRIES):
             time.sleep(min(FIRST_PAUSE_SECONDS * 2**tries, MAX_PAUSE_SECONDS))
-            if (is_due := is_due or when()) and self._try(job):
+            if (is_due := is_due or may_delete()) and self._try_delete(job):
                 return
         if is_due:
             log.warning("job %s stays on %s, which has not let it be deleted", job.id, job.server)
 
-    def _try(self, job: Job) -> bool:
+    def _try_delete(self, job: Job) -> bool:
         """Try to delete a job. Return True if no retry is needed: the job is deleted, or it must stay on the server."""
         try:
             ran_alone = self._overlaps is None or self._overlaps.ran_alone(job.server, job.id, after=job.after)

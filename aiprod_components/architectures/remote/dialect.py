@@ -93,7 +93,7 @@ def _template(png: bytes | None, dialect: Dialect, engine: Engine) -> dict[str, 
     """Return a request's fields with their variables."""
     own = {name: f"${field}" for field, name in _sent_names(dialect, engine).items()}
     for_image = {} if png is None else dialect.add_with_picture
-    return {**engine.always, **own, **dialect.add, **for_image}
+    return {**engine.constant_fields, **own, **dialect.add, **for_image}
 
 
 def _fill_fields(template: dict[str, JsonValue], call: RequestVideo, png: bytes | None, *, model: str | None) -> dict[str, JsonValue]:

@@ -71,7 +71,7 @@ class RemoteEngine:
         self._client = EngineClient(family)
         self._overlaps = Overlaps(self._client) if family.engine.swaps_results else None
         self._deleter = Deleter(self._client, self._overlaps)
-        self._slots = ServerSlots(family.servers, each=family.options.in_flight if self._overlaps is None else 1)
+        self._slots = ServerSlots(family.servers, per_server=family.options.in_flight if self._overlaps is None else 1)
         if self._overlaps is not None and family.options.in_flight > 1:
             log.warning(
                 "in_flight %d of %s counts as 1: %s makes one video at a time", family.options.in_flight, family.name, family.engine.title
@@ -89,8 +89,8 @@ class RemoteEngine:
             try:
                 data = self._await(job, progress, notes, is_resumed=noted is not None)
             finally:
-                self._slots.give_back(job.server)
-                self._deleter.delete(job, when=notes.is_over)
+                self._slots.release(job.server)
+                self._deleter.delete(job, may_delete=notes.is_over)
             if isinstance(data, bytes):
                 image = None if call.picture is None else as_image(call.picture)
                 return read_made_video(data, name=self._name, image=image, mute=bool(call.mute))
@@ -125,11 +125,11 @@ class RemoteEngine:
                 try:
                     job = self._ask(server, call, notes)
                 except BaseException:
-                    self._slots.give_back(server)
+                    self._slots.release(server)
                     raise
                 if job is not None:
                     return job
-                self._slots.give_back(server, is_away=True)
+                self._slots.release(server, is_unavailable=True)
                 log.info("%s takes no video for %s now", server, self._name)
             self._pause(progress, 0)
 

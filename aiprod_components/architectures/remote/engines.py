@@ -13,7 +13,7 @@ class Engine:
     """A kind of server.
 
     - `image_field`: the name of the field for the first frame's file.
-    - `always`: fields that every request must have.
+    - `constant_fields`: fields that every request must have.
     - `swaps_results`: it can give a job the video of another job that runs at the same time (see `overlaps.py`).
     - `uploads`: it may move a finished file into a bucket, and then reports it as the job's `url`.
     - `ends_on_error`: its process exits on any error in the model, even an unsupported width or height.
@@ -22,7 +22,7 @@ class Engine:
     title: str
     version: str  # the server's version or commit that this row describes
     image_field: str = "input_reference"
-    always: Mapping[str, str] = field(default_factory=dict[str, str])
+    constant_fields: Mapping[str, str] = field(default_factory=dict[str, str])
     swaps_results: bool = False
     needs_form: bool = False  # it accepts only form data, not JSON
     uploads: bool = False
@@ -36,6 +36,6 @@ ENGINES: dict[str, Engine] = {
     # FastVideo runs each job in a thread, and all threads read results from one pipe without a lock.
     "fastvideo": Engine("FastVideo", "0.2.1", swaps_results=True, ends_on_error=True, size_multiple=16),
     "tensorrt-llm": Engine(
-        "TensorRT-LLM", "0de3561", image_field="image_reference", always={"format": "mp4"}
+        "TensorRT-LLM", "0de3561", image_field="image_reference", constant_fields={"format": "mp4"}
     ),  # a commit of its main branch
 }

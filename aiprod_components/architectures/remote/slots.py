@@ -8,14 +8,14 @@ COOLDOWN_SECONDS = 5.0  # how long a server that is "away" (unreachable, or refu
 
 
 class ServerSlots:
-    """Counts the free slots of each server. A slot is room for one running video, and every server has `each` of them.
+    """Counts the free slots of each server. A slot is room for one running video, and every server has `per_server` of them.
 
     All threads of a replica share one instance.
     """
 
-    def __init__(self, servers: Sequence[str], *, each: int) -> None:
-        self._free = dict.fromkeys(servers, each)
-        self._away_until = dict.fromkeys(servers, 0.0)
+    def __init__(self, servers: Sequence[str], *, per_server: int) -> None:
+        self._free = dict.fromkeys(servers, per_server)
+        self._unavailable_until = dict.fromkeys(servers, 0.0)
         self._lock = Lock()
 
     def take(self, server: str | None = None) -> str | None:
@@ -25,16 +25,16 @@ class ServerSlots:
         """
         with self._lock:
             if server is None:
-                available = [name for name, free in self._free.items() if free > 0 and time.monotonic() >= self._away_until[name]]
+                available = [name for name, free in self._free.items() if free > 0 and time.monotonic() >= self._unavailable_until[name]]
                 if not available:
                     return None
                 server = max(available, key=lambda name: self._free[name])
             self._free[server] = self._free.get(server, 0) - 1
             return server
 
-    def give_back(self, server: str, *, is_away: bool = False) -> None:
-        """Free a slot. With `is_away`, the server gets no new videos for `COOLDOWN_SECONDS`."""
+    def release(self, server: str, *, is_unavailable: bool = False) -> None:
+        """Free a slot. With `is_unavailable`, the server gets no new videos for `COOLDOWN_SECONDS`."""
         with self._lock:
             self._free[server] += 1
-            if is_away:
-                self._away_until[server] = time.monotonic() + COOLDOWN_SECONDS
+            if is_unavailable:
+                self._unavailable_until[server] = time.monotonic() + COOLDOWN_SECONDS

@@ -40,24 +40,24 @@ class Conversion:
 
 @dataclass(frozen=True)
 class _Recipe:
-    """How to produce one weight. If `is_narrowed`, it is quantized to FP8 with one scale per row."""
+    """How to produce one weight. If `is_float8`, it is quantized to FP8 with one scale per row."""
 
     name: str
     source: LazyTensor  # the tensor in its file, not read yet
     dtype: torch.dtype
     fusion: Fusion | None  # the LoRA to add, if it changes this weight
-    is_narrowed: bool
+    is_float8: bool
 
     @property
     def is_plain(self) -> bool:
         """Whether caching would gain nothing: the stored tensor is no larger than the result, and needs at most a cast."""
-        return not (self.fusion or self.is_narrowed) and self.source.is_stored and self.source.itemsize <= self.dtype.itemsize
+        return not (self.fusion or self.is_float8) and self.source.is_stored and self.source.itemsize <= self.dtype.itemsize
 
     def outlines(self) -> dict[str, Tensor]:
         """Return the results of `make` by name, on the meta device."""
         shape = self.source.shape
-        tensors = {self.name: torch.empty(shape, dtype=FP8_DTYPE if self.is_narrowed else self.dtype, device="meta")}
-        if self.is_narrowed:
+        tensors = {self.name: torch.empty(shape, dtype=FP8_DTYPE if self.is_float8 else self.dtype, device="meta")}
+        if self.is_float8:
             tensors[f"{_layer_of(self.name)}.scale"] = torch.empty(shape[0], 1, dtype=torch.float32, device="meta")
         return tensors
 
@@ -65,17 +65,17 @@ class _Recipe:
         """Read and convert the weight. Return it, followed by its row scales if it is quantized to FP8."""
         weight = self.source.read().to(self.dtype)
         if self.fusion is None:
-            return quantize_weight(weight) if self.is_narrowed else (weight,)
+            return quantize_weight(weight) if self.is_float8 else (weight,)
         layer = _layer_of(self.name)
-        return self.fusion.fuse_in_float8(layer, weight) if self.is_narrowed else (self.fusion.fuse(layer, weight),)
+        return self.fusion.fuse_in_float8(layer, weight) if self.is_float8 else (self.fusion.fuse(layer, weight),)
 
 
-def read_weights(unread: LazyNetwork, conversion: Conversion | None, *, origin: Callable[[], str]) -> nn.Module:
+def read_weights(lazy_network: LazyNetwork, conversion: Conversion | None, *, origin: Callable[[], str]) -> nn.Module:
     """Load a network's weights into RAM. `origin` returns a hash of their source, for the cache key."""
     if conversion is not None:
-        unread = _keep_quantized(unread, conversion.fusion)
+        lazy_network = _keep_quantized(lazy_network, conversion.fusion)
     conversion = conversion or Conversion()
-    recipes = _plan(unread, conversion)
+    recipes = _plan(lazy_network, conversion)
     size = sum(each.source.numel() * each.dtype.itemsize for each in recipes if each.is_plain)
     is_read = size <= MAX_DIRECT_READ_FRACTION * total_bytes() or size > start_cache().limit
     weights = {each.name: each.source.load(each.dtype) for each in recipes if each.is_plain and is_read}
@@ -83,44 +83,44 @@ def read_weights(unread: LazyNetwork, conversion: Conversion | None, *, origin: 
 
     def key() -> str:
         fused = conversion.fusion and conversion.fusion.origin
-        narrowed = {each.name: each.is_narrowed for each in others}
+        narrowed = {each.name: each.is_float8 for each in others}
         return fingerprint_of({"weights": origin(), "narrowed": narrowed, "fused": fused}, ())
 
     weights |= _convert(others, key)
-    _assign(unread.network, weights)
-    return unread.network
+    _assign(lazy_network.network, weights)
+    return lazy_network.network
 
 
-def _keep_quantized(unread: LazyNetwork, fusion: Fusion | None) -> LazyNetwork:
+def _keep_quantized(lazy_network: LazyNetwork, fusion: Fusion | None) -> LazyNetwork:
     """Give a network quantized layers for the weights that are stored so, unless a LoRA is fused into them."""
-    tensors = dict(unread.tensors)
-    for name, weight in unread.tensors.items():
+    tensors = dict(lazy_network.tensors)
+    for name, weight in lazy_network.tensors.items():
         path = _layer_of(name)
-        layer = unread.network.get_submodule(path)
+        layer = lazy_network.network.get_submodule(path)
         is_fused = fusion is not None and path in fusion.layers
         if isinstance(weight, QuantizedWeight) and type(layer) is nn.Linear and not is_fused:
-            unread.network.set_submodule(path, weight.format.make_layer(layer, weight.parts))
+            lazy_network.network.set_submodule(path, weight.format.make_layer(layer, weight.parts))
             tensors |= {f"{path}.{own}": part for own, part in weight.parts.items()}
-    return LazyNetwork(unread.network, tensors)
+    return LazyNetwork(lazy_network.network, tensors)
 
 
-def _plan(unread: LazyNetwork, conversion: Conversion) -> list[_Recipe]:
+def _plan(lazy_network: LazyNetwork, conversion: Conversion) -> list[_Recipe]:
     """Return a recipe for each weight. The largest come first, while memory is still empty."""
-    dtypes = {name: weight.dtype for name, weight in unread.network.state_dict().items()}
-    narrowed = _narrow_lazy_network(unread, conversion.precision)
+    dtypes = {name: weight.dtype for name, weight in lazy_network.network.state_dict().items()}
+    narrowed = _narrow_lazy_network(lazy_network, conversion.precision)
     fusion = conversion.fusion
     fused = {} if fusion is None else {f"{layer}.weight": fusion for layer in fusion.layers}
-    recipes = [_Recipe(name, source, dtypes[name], fused.get(name), name in narrowed) for name, source in unread.tensors.items()]
+    recipes = [_Recipe(name, source, dtypes[name], fused.get(name), name in narrowed) for name, source in lazy_network.tensors.items()]
     return sorted(recipes, key=lambda each: (-each.source.numel(), each.name))
 
 
-def _narrow_lazy_network(unread: LazyNetwork, precision: str | None) -> set[str]:
+def _narrow_lazy_network(lazy_network: LazyNetwork, precision: str | None) -> set[str]:
     """Give a network the layers of a precision, and return the names of the unread weights in float8."""
-    names = {f"{path}.weight" for path in layers_to_quantize(unread.network, precision)} & unread.tensors.keys()
+    names = {f"{path}.weight" for path in layers_to_quantize(lazy_network.network, precision)} & lazy_network.tensors.keys()
     for name in names:  # their placeholders would be narrowed for nothing
-        layer = unread.network.get_submodule(_layer_of(name))
+        layer = lazy_network.network.get_submodule(_layer_of(name))
         layer.weight = nn.Parameter(layer.get_parameter("weight").to("meta"), requires_grad=False)
-    quantize_layers(unread.network, precision)
+    quantize_layers(lazy_network.network, precision)
     return names
 
 

@@ -26,7 +26,7 @@ class Format(Protocol):
     # Returns the number of columns of the dequantized weight.
     def count_columns(self, codes: Tensor) -> int: ...
 
-    def widen(self, parts: Mapping[str, Tensor]) -> Tensor:
+    def dequantize(self, parts: Mapping[str, Tensor]) -> Tensor:
         """Dequantize the weight to FP32."""
         ...
 
@@ -44,7 +44,7 @@ class Int8:
     def count_columns(self, codes: Tensor) -> int:
         return codes.shape[1]
 
-    def widen(self, parts: Mapping[str, Tensor]) -> Tensor:
+    def dequantize(self, parts: Mapping[str, Tensor]) -> Tensor:
         return dequantize_int8(parts["weight"], parts["scale"], group=self.group, dtype=torch.float32)
 
     def make_layer(self, layer: nn.Linear, parts: Mapping[str, Tensor]) -> QuantizedLinear:
@@ -58,7 +58,7 @@ class Nvfp4:
     def count_columns(self, codes: Tensor) -> int:
         return 2 * codes.shape[1]
 
-    def widen(self, parts: Mapping[str, Tensor]) -> Tensor:
+    def dequantize(self, parts: Mapping[str, Tensor]) -> Tensor:
         return dequantize_nvfp4(parts["weight"], parts["scale"], parts["block_scale"], parts.get("column_scale"), dtype=torch.float32)
 
     def make_layer(self, layer: nn.Linear, parts: Mapping[str, Tensor]) -> QuantizedLinear:
@@ -126,5 +126,5 @@ def _read_widened(format: Format, by_rows: Mapping[str, LazyTensor], shared: Map
     whole = {name: part.read() for name, part in shared.items()}
     weight = torch.empty_like(outline, device="cpu")
     for rows in split_rows(weight, numbers=VALUES_AT_ONCE):
-        weight[rows] = format.widen(whole | {name: part[rows] for name, part in sliced.items()})
+        weight[rows] = format.dequantize(whole | {name: part[rows] for name, part in sliced.items()})
     return weight

@@ -55,13 +55,13 @@ def open_single_file(
     kind: tuple[str, str],
     *,
     dtype: torch.dtype,
-    used: str | None = None,
+    used_submodule: str | None = None,
     extension: Extension | None = None,
     form: FileAdapter | None = None,
 ) -> LazyNetwork:
     """Open a safetensors file lazily. Raises CheckpointError unless it fits the config in the folder `part`.
 
-    `kind` is the network's library and class. If `used` names a submodule, only its weights are needed. `extension`
+    `kind` is the network's library and class. If `used_submodule` names a submodule, only its weights are needed. `extension`
     adds layers that the class lacks, and `form` describes other differences between the file and the class.
     """
     tensors: dict[str, Any] = _open_scaled(file, part.name, form, dtype=dtype)
@@ -69,7 +69,9 @@ def open_single_file(
         if any(re.search(pattern, key) for key in tensors):
             raise CheckpointError(f"{file} {error}")
     if kind[0] == "transformers" and form is None:
-        return open_encoder(_nest_language_model(tensors, used), part, kind, path=file, dtype=dtype, used=used)
+        return open_encoder(
+            _nest_language_model(tensors, used_submodule), part, kind, path=file, dtype=dtype, used_submodule=used_submodule
+        )
     network = build_empty(part, kind, dtype=dtype)
     if form is not None:
         form.reshape(network, {key: tuple(tensor.shape) for key, tensor in tensors.items()})
@@ -77,10 +79,10 @@ def open_single_file(
     return LazyNetwork(network, _fitted(tensors, network, file, part, extension))
 
 
-def _nest_language_model(tensors: dict[str, T], used: str | None) -> dict[str, T]:
-    """Return a language model in ComfyUI's names as the module `used` of a multimodal one, and other tensors as they are."""
+def _nest_language_model(tensors: dict[str, T], used_submodule: str | None) -> dict[str, T]:
+    """Return a language model in ComfyUI's names as the module `used_submodule` of a multimodal one, and other tensors as they are."""
     own = [key for key in tensors if key.startswith(LANGUAGE_MODEL_PREFIXES)]
-    if used is None or not own:
+    if used_submodule is None or not own:
         return tensors
     return {f"model.{used}.{key.removeprefix('model.')}": tensors[key] for key in own}
 

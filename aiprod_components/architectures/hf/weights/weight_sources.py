@@ -46,19 +46,21 @@ class LazyNetwork:
 
 
 def open_network(
-    part: Path, kind: tuple[str, str], *, dtype: torch.dtype, used: str | None = None, extension: Extension | None = None
+    part: Path, kind: tuple[str, str], *, dtype: torch.dtype, used_submodule: str | None = None, extension: Extension | None = None
 ) -> LazyNetwork:
     """Open the network in the folder `part`. Raises CheckpointError.
 
-    `kind` is its library and class name. If `used` names a submodule, only that submodule's weights must be complete.
+    `kind` is its library and class name. If `used_submodule` names a submodule, only that submodule's weights must be complete.
     """
     tensors = {key: tensor for file in weight_files(part) for key, tensor in open_lazily(open_weights(file)).items()}
     if kind[0] == "transformers":
-        return open_encoder(tensors, part, kind, path=part, dtype=dtype, used=used)
+        return open_encoder(tensors, part, kind, path=part, dtype=dtype, used_submodule=used_submodule)
     network = build_empty(part, kind, dtype=dtype)
     if extension is not None:
         tensors = extension.fit(network, tensors)
-    return _match_by_names(tensors, network, dtype=dtype) or as_lazy_network(load_network(part, kind, dtype=dtype, used=used))
+    return _match_by_names(tensors, network, dtype=dtype) or as_lazy_network(
+        load_network(part, kind, dtype=dtype, used_submodule=used_submodule)
+    )
 
 
 def as_lazy_network(network: nn.Module) -> LazyNetwork:
@@ -76,10 +78,10 @@ def build_empty(part: Path, kind: tuple[str, str], *, dtype: torch.dtype) -> Any
 
 
 def open_encoder(
-    tensors: Mapping[str, LazyTensor], part: Path, kind: tuple[str, str], *, path: Path, dtype: torch.dtype, used: str | None
+    tensors: Mapping[str, LazyTensor], part: Path, kind: tuple[str, str], *, path: Path, dtype: torch.dtype, used_submodule: str | None
 ) -> LazyNetwork:
     """Open a network of transformers with the config in `part`. `path` is named in errors. Raises CheckpointError."""
-    if unread := _match_encoder(tensors, part, kind, path=path, dtype=dtype, used=used):
+    if unread := _match_encoder(tensors, part, kind, path=path, dtype=dtype, used_submodule=used_submodule):
         return unread
     if any(isinstance(tensor, QuantizedWeight) for tensor in tensors.values()):
         logger.warning("%s does not stay quantized: transformers skips or rearranges some of its tensors", path)
@@ -89,11 +91,11 @@ def open_encoder(
     for key, tensor in tensors.items():
         is_cast = tensor.ndim > 1 and tensor.is_floating_point() and not any(name in key for name in wide)
         whole[key] = tensor.load(dtype if is_cast else tensor.dtype)
-    return as_lazy_network(load_network(path, kind, dtype=dtype, used=used, given=(part, whole)))
+    return as_lazy_network(load_network(path, kind, dtype=dtype, used_submodule=used_submodule, given=(part, whole)))
 
 
 def _match_encoder(
-    tensors: Mapping[str, LazyTensor], part: Path, kind: tuple[str, str], *, path: Path, dtype: torch.dtype, used: str | None
+    tensors: Mapping[str, LazyTensor], part: Path, kind: tuple[str, str], *, path: Path, dtype: torch.dtype, used_submodule: str | None
 ) -> LazyNetwork | None:
     """Have transformers load placeholders, and see under which names they arrive. None: not all did.
 
@@ -111,7 +113,7 @@ def _match_encoder(
         else:
             given[key] = torch.empty(tensor.shape, dtype=dtype)
             waiting[_identity(given[key])] = tensor
-    network = load_network(path, kind, dtype=dtype, used=used, given=(part, dict(given)))
+    network = load_network(path, kind, dtype=dtype, used_submodule=used_submodule, given=(part, dict(given)))
     arrived = {name: _identity(weight) for name, weight in network.named_parameters()}
     if waiting.keys() - arrived.values():
         return None

@@ -120,7 +120,7 @@ def test_a_faint_guide_is_as_noisy_as_the_latents_at_every_question(
     predict = denoiser._network.predict
 
     def watched(rows: Sequence[Row], *, video: VideoShape) -> list[RowPrediction]:
-        asked.extend((row.pictures.sigma.max().item(), row.guides.levels.max().item()) for row in rows if row.pictures)
+        asked.extend((row.video_input.sigma.max().item(), row.guides.levels.max().item()) for row in rows if row.video_input)
         return predict(rows, video=video)
 
     monkeypatch.setattr(denoiser._network, "predict", watched)

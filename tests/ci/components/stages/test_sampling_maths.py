@@ -55,7 +55,7 @@ def kind_of(row):
         return "unconditional"
     if row.skipped_blocks == OF_VIDEO.stg_blocks:
         return "perturbed"
-    return "conditional" if row.is_joined else "isolated"
+    return "conditional" if row.has_cross_attention else "isolated"
 
 
 @pytest.fixture(autouse=True)
@@ -65,10 +65,10 @@ def asked(monkeypatch):
 
     def of_aiprod(network, rows, *, video):
         rows_seen.extend(rows)
-        return [RowPrediction(*(each and velocity(kind_of(row), *each) for each in (row.pictures, row.sound))) for row in rows]
+        return [RowPrediction(*(each and velocity(kind_of(row), *each) for each in (row.video_input, row.audio_input))) for row in rows]
 
     def of_ltx2(network, rows, *, video):
-        return [RowPrediction(*(velocity(row.kind, x, row.sigma) for x in (row.pictures, row.sound))) for row in rows]
+        return [RowPrediction(*(velocity(row.kind, x, row.sigma) for x in (row.video_input, row.audio_input))) for row in rows]
 
     monkeypatch.setattr(aiprod.FlowNetwork, "predict", of_aiprod)
     monkeypatch.setattr(ltx2.JointNetwork, "predict", of_ltx2)

@@ -143,7 +143,7 @@ def test_the_cache_adds_what_the_skipped_blocks_added(name, folder_of):
     denoiser = served.stages["denoiser"]
     begun = denoiser.start(draft_of(served))
     (first,) = denoiser.step([begun])
-    (again,) = denoiser.step([type(begun)(**vars(begun) | {"cached": first.cached, "asked": first.asked})])
+    (again,) = denoiser.step([type(begun)(**vars(begun) | {"cached": first.cached, "pass_inputs": first.pass_inputs})])
     assert all(again.cached[place] is computed for place, computed in first.cached.items())
     assert distance(again.carried["stepped"][0], first.carried["stepped"][0]) < ROUNDING
 

@@ -276,7 +276,7 @@ def test_without_a_cache_nothing_is_remembered(cached: Cached):
     plain, other = cached(0, reference=True), cached(SOME)
     assert plain.transformer.state_dict().keys() == other.transformer.state_dict().keys()
     (state,) = plain.step(plain.start())
-    assert not state.block_cache and not state.asked
+    assert not state.block_cache and not state.pass_inputs
 
 
 @pytest.mark.slow
