@@ -127,7 +127,10 @@ def describe_lora(file: Path, *, family: str, weights: Mapping[str, Shapes], rea
         fault = _error(metadata, family=family, components=weights)
         layout = Layout({}) if fault else read_layout(file)
     except CheckpointError as error:
-        settings, metadata, layout, fault = {}, {}, Layout({}), _redact_path(error, file)
+        settings = {}
+        metadata = {}
+        layout = Layout({})
+        fault = _redact_path(error, file)
         changing = fault if isinstance(error, FileChangingError) else None
     is_placed = not metadata.keys().isdisjoint(("component", "refines", "control"))
     taken_for = None if is_placed else stage_1_kind(file)
@@ -240,7 +243,8 @@ def by_control(name: str, lora: LoraFile) -> dict[str, LoraFile]:
 
 def _error(metadata: Mapping[str, str], *, family: str, components: Mapping[str, Shapes]) -> str | None:
     """Return why the metadata makes the file unusable, or None."""
-    component, control = _wished_stages(metadata)[0], metadata.get("control")
+    component = _wished_stages(metadata)[0]
+    control = metadata.get("control")
     if component not in components:
         return f"it changes {component}, which takes no LoRAs; write {' or '.join(components)} as its component, or none"
     if metadata.get("refines", "no").lower() not in BOOLEAN_WORDS:

@@ -89,7 +89,8 @@ def _changes(parts: Mapping[str, Tensor], strength: Callable[..., float], rows: 
     if rows is not None:
         parts = {role: tensor[rows] if role in ROLES_WITH_OUTPUT_ROWS else tensor for role, tensor in parts.items()}
     if set(parts) != {"bias"}:
-        change, lengths = _weight_change(parts, strength), parts.get("magnitude")
+        change = _weight_change(parts, strength)
+        lengths = parts.get("magnitude")
         if rows is not None and isinstance(change, Kronecker):
             change = KroneckerRows(change, rows)
         yield change if lengths is None else Decomposed(change, lengths.float().reshape(len(lengths), -1))

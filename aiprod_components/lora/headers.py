@@ -109,7 +109,9 @@ def layout_of(tensors: Shapes, path: Path, naming: LayerNames | None = None) -> 
 
 def _sort_keys(tensors: Shapes, path: Path, naming: LayerNames | None) -> tuple[dict[str, dict[str, str]], list[str]]:
     """Return the keys of each layer by their roles, and the keys of no known role that are skipped."""
-    found, skipped, adapters = dict[str, dict[str, str]](), list[str](), set[str]()
+    found = dict[str, dict[str, str]]()
+    skipped = list[str]()
+    adapters = set[str]()
     for key in tensors:
         match = KEY.fullmatch(PREFIXES.sub("", key))
         if match is None and naming is not None and is_of_other_part(key):

@@ -75,7 +75,8 @@ class LayerNames:
         if name in self.known:
             return _Match(name, ())
         parts = WORD.findall(WRAPPER.sub("", name.lower()))
-        separators, words = [separator for separator, _ in parts], tuple(word for _, word in parts)
+        separators = [separator for separator, _ in parts]
+        words = tuple(word for _, word in parts)
         for cut in range(max(len(words) - self._max_words, 0), len(words)):
             if (layer := self._by_words.get(words[cut:])) is None:
                 continue

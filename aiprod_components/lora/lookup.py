@@ -79,7 +79,8 @@ class LoraLookup:
         """
         listed = _listed.get({})
         if id(self) not in listed:
-            given, trained = self._describe_loras(self.lora_files), self._describe_loras(self.trained_lora_files)
+            given = self._describe_loras(self.lora_files)
+            trained = self._describe_loras(self.trained_lora_files)
             of_run = () if self.lora_run is None else (self.lora_run.name, *self.lora_run.halves)
             free = {name: lora for name, lora in trained.items() if name not in of_run}
             versions = {lora.name: lora for name, lora in trained.items() if name in given or name in of_run}

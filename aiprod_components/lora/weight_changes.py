@@ -39,11 +39,13 @@ class LowRank:
         return LowRank(place(self.down), place(self.up if self.strength == 1 else self.up.float() * self.strength), 1.0)
 
     def delta(self) -> Float[Tensor, "o *rest"]:
-        up, down = self.up.float().flatten(start_dim=1), self.down.float()
+        up = self.up.float().flatten(start_dim=1)
+        down = self.down.float()
         return ((self.strength * up) @ down.flatten(start_dim=1)).unflatten(1, down.shape[1:])
 
     def apply(self, layer: nn.Module, x: Tensor, made: Tensor | None = None) -> Tensor:
-        narrow, up = _forward_with_weight(layer, x, self.down), self.up.reshape(*self.up.shape[:2], *[1] * (self.down.ndim - 2))
+        narrow = _forward_with_weight(layer, x, self.down)
+        up = self.up.reshape(*self.up.shape[:2], *[1] * (self.down.ndim - 2))
         change = PRODUCTS[up.ndim](narrow, up)
         return change if self.strength == 1 else change * self.strength
 

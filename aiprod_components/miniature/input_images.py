@@ -99,7 +99,8 @@ def shows_pattern(pixels: UInt8[np.ndarray, "H W 3"]) -> bool:
 def _tones(pixels: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
     """Return where the dark and the light tone are, of the background that has most pixels."""
     colours = np.array([*BACKGROUNDS.values()], float)
-    dark, light = _is_near(pixels, colours), _is_near(pixels, lighter(colours))
+    dark = _is_near(pixels, colours)
+    light = _is_near(pixels, lighter(colours))
     maximum = (dark | light).mean(axis=(0, 1)).argmax()
     return dark[..., maximum], light[..., maximum]
 

@@ -46,8 +46,11 @@ class ParsedPrompt:
 def read_prompt(prompt: str) -> ParsedPrompt:
     """Find the lexicon's phrases in a prompt, taking the longest match at each position."""
     language = language_of(prompt)
-    phrases, tokens = _phrases(language), _tokens(prompt, language)
-    longest, named, at = max(map(len, phrases)), list[tuple[str, str]](), 0
+    phrases = _phrases(language)
+    tokens = _tokens(prompt, language)
+    longest = max(map(len, phrases))
+    named = list[tuple[str, str]]()
+    at = 0
     while at < len(tokens):
         phrase = next((part for size in range(longest, 0, -1) if (part := tokens[at : at + size]) in phrases), ())
         # A word that is no phrase may still be a colour with another grammatical ending.
@@ -59,10 +62,12 @@ def read_prompt(prompt: str) -> ParsedPrompt:
 def language_of(prompt: str) -> str:
     """Return the language whose lexicon fits a prompt best, even if the miniature does not understand the prompt."""
     text = unicodedata.normalize("NFC", prompt)
-    runs, words = list(UNSPACED.finditer(text)), [fold_word(word) for word in WORDS.findall(UNSPACED.sub(" ", text)) if len(word) > 1]
+    runs = list(UNSPACED.finditer(text))
+    words = [fold_word(word) for word in WORDS.findall(UNSPACED.sub(" ", text)) if len(word) > 1]
     found, letters = find_language(text), _letters(text)
     head_start = {"en": ENGLISH_BONUS} | ({} if found is None else {found.code: DETECTED_BONUS})
-    foreign, unknown = {word for word in words if not vocabularies()["en"].has(word)}, dict[str, int]()
+    foreign = {word for word in words if not vocabularies()["en"].has(word)}
+    unknown = dict[str, int]()
     for language in dict.fromkeys((*STOP_WORDS, *lexicons())):  # the most spoken ones first
         known = vocabularies()[language]
         if not letters and language not in head_start and foreign and not runs and not any(map(known.has, foreign)):

@@ -105,7 +105,8 @@ def phrases_for(slot: str, value: str) -> set[str]:
     """Return what the lexicons of all languages call a value, such as `dolly in` of slot `camera`."""
     found = set[str]()
     for table in lexicons().values():
-        word, paradigms = table[slot][value], table.get("paradigms", {})
+        word = table[slot][value]
+        paradigms = table.get("paradigms", {})
         # A text may begin with one of the lexicon's phrases, such as its words for a camera.
         parts = [*texts_in([inner for name, inner in table["phrases"].items() if f"{{{name}}}" in str(word)], paradigms)]
         found |= {text.replace(PLACEHOLDER_MARK, part) for text in texts_in(word, paradigms) for part in parts or [PLACEHOLDER_MARK]}
@@ -122,7 +123,9 @@ def impossible_backgrounds(prompt: str) -> Iterator[str]:
 
 def impossible_objects(prompt: str) -> Iterator[str]:
     """Yield the things that an English prompt wants in a colour that only backgrounds have."""
-    colours, grounds, shapes = _english("colour"), _english("background"), _english("shape")
+    colours = _english("colour")
+    grounds = _english("background")
+    shapes = _english("shape")
     for colour, shape in pairwise(WORDS.findall(prompt)):
         if colour.casefold() in grounds - colours and shape.casefold() in shapes:
             yield f"{colour} {shape}"
@@ -174,7 +177,8 @@ class Vocabulary:
             starts = range(max(end - self._longest, 0), end)
             ways += [(best[start][0], start, True) for start in starts if text[start:end] in self._pieces]
             best.append(min(ways, key=lambda way: way[0]))
-        end, uncovered = len(text), set[int]()
+        end = len(text)
+        uncovered = set[int]()
         while end:
             _, start, is_known = best[end]
             if not is_known:

@@ -41,7 +41,8 @@ def trained_shape(family: Family) -> VideoShape:
 
 def make_buckets(family: Family, *, largest: VideoShape | None = None) -> tuple[VideoShape, ...]:
     """Return all buckets of a family. `largest` overrides the default training size, length and frame rate."""
-    shape, grid = largest or trained_shape(family), family.grid
+    shape = largest or trained_shape(family)
+    grid = family.grid
     frames = grid.latent_frame(shape.num_frames - 1) + 1
     lengths = [frames]
     while lengths[-1] > MIN_LATENT_FRAMES:

@@ -135,12 +135,15 @@ class Cache:
     """Stores the latents and prompt embeddings of one model family in a folder."""
 
     def __init__(self, folder: Path, family: Family, *, device: torch.device) -> None:
-        self._folder, self._family, self._device = folder, family, device
+        self._folder = folder
+        self._family = family
+        self._device = device
         self._audio_tokens = hooks_of(family).sound
 
     def _open(self) -> tuple[LocalStages, Codec]:
         """Return stages and a codec that have loaded nothing yet, and free their networks when they are dropped."""
-        stages, own = LocalStages(self._family, device=self._device), hooks_of(self._family).codec
+        stages = LocalStages(self._family, device=self._device)
+        own = hooks_of(self._family).codec
         return stages, StageCodec(stages) if own is None else own(self._family, self._device)
 
     def encode_clips(self, clips: Sequence[Clip], *, control: Control | None = None, watch: ProgressCallback) -> list[Example]:
@@ -248,12 +251,14 @@ def read_embeds(file: Path) -> PromptEmbeds:
 def latent_means(values: Float[Tensor, "1 T H W"], *, grid: LatentGrid) -> Float[Tensor, "1 1 t h w"]:
     """Average over the pixels and frames of each latent; the first latent frame holds one frame."""
     small = torch.nn.functional.avg_pool2d(values, grid.space)
-    first, rest = small[:, :1], small[:, 1:]
+    first = small[:, :1]
+    rest = small[:, 1:]
     return torch.cat([first, rest.unflatten(1, (-1, grid.time)).mean(dim=2)], dim=1)[:, None].contiguous()
 
 
 def _fingerprint(family: Family, stage: str) -> str:
-    weights, named = list[tuple[str, Path]](), dict[str, str]()
+    weights = list[tuple[str, Path]]()
+    named = dict[str, str]()
     for network in family.networks_of(stage):
         if (name := family.hub_of(network)) is not None:  # its files may not be here yet
             named[network] = str(name)

@@ -175,7 +175,9 @@ def clean_caption(text: str) -> str:
 
 def sample_frames(video: Path) -> list[Image.Image]:
     """Return evenly spaced frames of a clip, however long it is."""
-    frames, every, number = list[UInt8[np.ndarray, "h w 3"]](), 1, 0
+    frames = list[UInt8[np.ndarray, "h w 3"]]()
+    every = 1
+    number = 0
 
     def see(at: float, image: UInt8[np.ndarray, "h w 3"]) -> None:
         nonlocal every, number

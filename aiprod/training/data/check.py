@@ -173,7 +173,8 @@ def _name_mask(row: Row) -> list[str]:
 
 def _notes(inspection: Inspection, clip: Clip) -> Iterator[str]:
     """Say what people would not expect of the clip."""
-    film, bucket = inspection.film, clip.bucket
+    film = inspection.film
+    bucket = clip.bucket
     assert bucket is not None
     if inspection.is_blank:
         yield BLANK_NOTE

@@ -132,7 +132,8 @@ class FileFinder:
         for part in () if os.path.isdir(folder / path) else path.parts:  # noqa: PTH112 - Path.is_dir raises for a name that is too long
             if (found := folder / part if part in ("/", "..") else self.find(folder, part)) is None:
                 break
-            folder, path = found, path.relative_to(part)
+            folder = found
+            path = path.relative_to(part)
         return folder / path
 
     def namesakes(self, folder: Path, stem: str) -> list[Path]:

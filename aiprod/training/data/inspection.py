@@ -64,10 +64,14 @@ def inspect_files(
     seen: dict[str, Inspection | InvalidMediaError] = {
         digest: known for digest in file_by_digest if (known := _read_cached_inspection(digest, inspection_cache)) is not None
     }
-    uncached, with_thumbnails, done = {file: digest for digest, file in file_by_digest.items() if digest not in seen}, set(videos), count(1)
+    uncached = {file: digest for digest, file in file_by_digest.items() if digest not in seen}
+    with_thumbnails = set(videos)
+    done = count(1)
 
     def look(file: Path, decode: Callable[[FrameCallback], VideoFileInfo]) -> Inspection:
-        finder, frames, defects = CutFinder(), list[tuple[float, Pixels]](), DefectFinder()
+        finder = CutFinder()
+        frames = list[tuple[float, Pixels]]()
+        defects = DefectFinder()
 
         def see(at: float, image: Pixels) -> None:
             finder.add_frame(at, image)

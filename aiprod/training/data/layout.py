@@ -131,7 +131,8 @@ def find_companions(
     A folder `masks` may hold footage of masks. It holds masks where none of its files has a caption, and most are named after a clip.
     """
     media = [file for file in files if file.suffix.lower() in MEDIA_ENDINGS]
-    sizes, with_captions = Counter(file.parent for file in media), {file.parent for file in captioned}
+    sizes = Counter(file.parent for file in media)
+    with_captions = {file.parent for file in captioned}
     places = find_namesake_folders(media, root, kind.folders, folders)
 
     def may_belong(other: Path, file: Path, *, mirrors: bool) -> bool:

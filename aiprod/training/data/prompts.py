@@ -25,7 +25,8 @@ def with_prompts(row: Row, family: Family, *, trigger: str | None = None, common
 
 def as_prompt(caption: str, family: Family, *, trigger: str | None) -> str:
     """Return one caption as it is trained."""
-    caption, maximum = normalize_caption(caption), family.limits.max_prompt_bytes
+    caption = normalize_caption(caption)
+    maximum = family.limits.max_prompt_bytes
     if not trigger:
         return _shorten(caption, maximum)
     # Add the trigger again after shortening, since its only occurrence may have been in the part that was cut off.
@@ -53,7 +54,9 @@ def _shorten(text: str, maximum: int) -> str:
 
 def _notes(caption: str, prompt: str, family: Family) -> Iterator[str]:
     if caption != prompt:
-        size, prompt_size, maximum = len(caption.encode()), len(prompt.encode()), family.limits.max_prompt_bytes
+        size = len(caption.encode())
+        prompt_size = len(prompt.encode())
+        maximum = family.limits.max_prompt_bytes
         yield f"its caption is too long: {size} bytes, and {family.name} takes {maximum}; the first {prompt_size} are trained"
     if unread := family.truncation(prompt):
         yield f"the end of its caption is not read: {unread}"

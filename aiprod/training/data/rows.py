@@ -110,11 +110,13 @@ def read_rows(source: Path, *, encoding: str | None = None) -> list[Row]:
         raise InvalidRequestError(f"{source} is a config, and lists no clips; name the folder or the table of your clips", field="data")
     folders = FileFinder(encoding)
     if source.is_dir():
-        rows, root = list(_in_folder(source, folders)), source
+        rows = list(_in_folder(source, folders))
+        root = source
         way_out = "put mp4, mov or webm files there, each with its caption in a .txt"
     else:
         rows = [Row(printable_name(source.name), source)] if source.suffix.lower() in MEDIA_ENDINGS else _in_table(source, folders)
-        rows, root = _with_captions_beside(rows, folders), source.parent
+        rows = _with_captions_beside(rows, folders)
+        root = source.parent
         way_out = "it only names its columns, so add a row for each clip"
     rows = [_with_translations(row, folders) for row in _with_other_captions(rows, root, folders)]
     for kind in COMPANIONS:
@@ -451,7 +453,8 @@ def _caption_cells(record: Record) -> list[object]:
 
 
 def _row_of(record: Record, table: Path, files: Mapping[str, Path], folders: FileFinder) -> Row:
-    place, names = f"{printable_name(table.name)}: line {record.line}", _file_cells(record)
+    place = f"{printable_name(table.name)}: line {record.line}"
+    names = _file_cells(record)
     if "video" not in names:
         error = record.error or f"names no video; add it as `video`, beside {', '.join(record.fields) or 'its caption'}"
         return Row(place, table, error=error)

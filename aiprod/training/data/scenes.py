@@ -90,7 +90,8 @@ class SceneSplitter:
         at = slot * len(data)
         while data:  # the next write raises the error of a full disk
             written = os.pwrite(self._spool, data, at)
-            data, at = data[written:], at + written
+            data = data[written:]
+            at = at + written
         return slot
 
     def _take(self) -> Iterator[Piece]:

@@ -73,7 +73,8 @@ def _frame_width(clip: Clip) -> int:
 
 def _draw_strip(clip: Clip, column: int) -> Image.Image:
     """Return the frames of a clip beside each other, with its caption."""
-    bucket, width = clip.bucket, _frame_width(clip)
+    bucket = clip.bucket
+    width = _frame_width(clip)
     assert bucket is not None
     strip = Image.new("RGB", (column, FRAME_HEIGHT + TEXT_HEIGHT), "white")
     height = round(width * bucket.height / bucket.width)

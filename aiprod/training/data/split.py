@@ -108,7 +108,8 @@ class _ClipWriter:
             self._blocks = [block for block in self._blocks if block.start + block.seconds > piece.frames[-1].at]
 
     def _write(self, piece: Piece) -> None:
-        outcome, times = self.outcome, [frame.at for frame in piece.frames]
+        outcome = self.outcome
+        times = [frame.at for frame in piece.frames]
         outcome.scenes += piece.begins_scene
         rate = measure_rate(times, stated=self._archive.stated_rate, tick=self._archive.tick) or Fraction(0)
         count = ceil(self._longest * rate - 1e-6) if piece.is_full else round((times[-1] - times[0]) * rate) + 1

@@ -177,7 +177,9 @@ class RunNeeds:
     @cached_property
     def disk(self) -> Mapping[str, float]:
         """The bytes of each kind of file in the folders of the run and the model."""
-        recipe, size, amount = self._mean, self.recipe.sized, self.amount
+        recipe = self._mean
+        size = self.recipe.sized
+        amount = self.amount
         frames, height, width = latent_grid_of(recipe, is_half=True)
         frame = FLOAT16_BYTES * size.vae.latent_channels * height * width
         with_stills = amount.spans + 4 * self._subset("refiner", size.full_spans)
@@ -243,7 +245,8 @@ class RunNeeds:
         return Time(self.steps[part].checkpoint / DISK_SPEED + measuring, measuring / self.workers)
 
     def _step(self, part: str) -> Time:
-        step, settings = self.mean_steps[part], self.recipe.parts[part]
+        step = self.mean_steps[part]
+        settings = self.recipe.parts[part]
         batches = settings.batch // settings.rows
         workers = 1 if part == "preview" else self.workers
         fraction = ceil(batches / workers) / batches  # the slowest worker's fraction of the batches
@@ -280,7 +283,8 @@ class RunNeeds:
         return self._overlapped(busy, ahead=spans * self.amount.num_frames * self.host.decoding, threads=threads)
 
     def _preparing(self, part: str) -> Time:
-        size, settings = self.recipe.sized, self.recipe.parts[part]
+        size = self.recipe.sized
+        settings = self.recipe.parts[part]
         if part == "vae":  # two passes fit its linear code, and one finds its statistics
             fitted, measured = (min(maximum, settings.steps * settings.batch) for maximum in (MAX_FITTED_CROPS, MAX_STATISTICS_CROPS))
             windows = (fitted, fitted, STATISTICS_STRIDE * measured)
@@ -301,7 +305,8 @@ class RunNeeds:
 
         `view` is the CPU time per frame that preprocessing takes after decoding.
         """
-        size, scale = self._mean.size, 2 if is_half else 1
+        size = self._mean.size
+        scale = 2 if is_half else 1
         sides = (size.height // scale, size.width // scale)
         encoder, decoder = vae_layers(self.recipe.sized.vae, (size.num_frames, *sides), number=FLOAT32_BYTES)
         decoded = is_half * min(MEASURED_LATENT_FRAMES / latent_grid_of(self._mean, is_half=is_half)[0], 1)

@@ -82,8 +82,11 @@ def vae_layers(config: VideoVAEConfig, clip: Grid, *, number: int) -> tuple[Laye
     channels = 3
     for level, (wide, stride, blocks) in enumerate(zip(config.widths, config.strides, config.residual_blocks, strict=True)):
         given = channels * (frames + 2) * height * width
-        frames, height, width = ceil(frames / stride[0]), height // stride[1], width // stride[2]
-        positions, padded = frames * height * width, (frames + 2) / frames
+        frames = ceil(frames / stride[0])
+        height = height // stride[1]
+        width = width // stride[2]
+        positions = frames * height * width
+        padded = (frames + 2) / frames
         residual = _residual_block_cost(wide, kernel=27, positions=positions, number=number, padded=padded) * blocks
         encoder += residual + _matmul_cost(
             channels * wide * 16 * (4 if stride[0] == 2 else 3), positions=positions, activations=number * given
@@ -98,7 +101,8 @@ def vae_layers(config: VideoVAEConfig, clip: Grid, *, number: int) -> tuple[Laye
                 + LayerCost(activations=last, largest=FLOAT32_BYTES * wide * positions)
             )
         channels = wide
-    positions, latents = frames * height * width, config.latent_channels
+    positions = frames * height * width
+    latents = config.latent_channels
     encoder += _matmul_cost(
         2 * channels * latents, positions=positions, activations=FLOAT32_BYTES * positions * (3 * channels + 4 * latents)
     )
@@ -121,7 +125,8 @@ def _pixel_filter(config: VideoVAEConfig, *, cells: int, number: int) -> LayerCo
 
 def tiny_decoder_layers(config: TinyDecoderConfig, latents: Grid, *, number: int) -> LayerCost:
     """Count a tiny decoder of the form `super`."""
-    positions, widths = prod(latents), config.widths
+    positions = prod(latents)
+    widths = config.widths
     layers = _matmul_cost(config.grid.channels * widths[0], positions=positions, activations=number * positions * config.grid.channels)
     for wide, following, factor in zip(widths, widths[1:], config.time_factors, strict=False):
         size = number * positions * wide
@@ -131,7 +136,8 @@ def tiny_decoder_layers(config: TinyDecoderConfig, latents: Grid, *, number: int
         layers += _matmul_cost(36 * wide * following, positions=positions, activations=size + 8 * number * positions * following)
         layers += _matmul_cost(factor * following**2, positions=4 * positions)
         positions *= 4 * factor
-    numbers, size = 3 * config.patch**2, number * positions * widths[-1]
+    numbers = 3 * config.patch**2
+    size = number * positions * widths[-1]
     return (
         layers
         + _matmul_cost(9 * widths[-1] * numbers, positions=positions, activations=size + 3 * FLOAT32_BYTES * positions * numbers)
@@ -141,8 +147,11 @@ def tiny_decoder_layers(config: TinyDecoderConfig, latents: Grid, *, number: int
 
 def upsampler_layers(config: UpsamplerConfig, low: Grid, *, number: int) -> LayerCost:
     """Count an upsampler that doubles the height and width of these latents."""
-    few, wide, latents = prod(low), config.width, config.latent_channels
-    many, mapped = 4 * few, NEIGHBOURHOOD_SIZE * 4 * latents**2 if config.linear_map else 0
+    few = prod(low)
+    wide = config.width
+    latents = config.latent_channels
+    many = 4 * few
+    mapped = NEIGHBOURHOOD_SIZE * 4 * latents**2 if config.linear_map else 0
     layers = _matmul_cost(27 * latents * wide + 4 * wide**2, positions=few, activations=number * few * (latents + wide))
     layers += _matmul_cost(27 * wide * latents, positions=many, activations=many * (2 * number * wide + 4 * FLOAT32_BYTES * latents))
     for positions in (few, many):
@@ -151,7 +160,8 @@ def upsampler_layers(config: UpsamplerConfig, low: Grid, *, number: int) -> Laye
 
 
 def audio_vae_layers(config: AudioVAEConfig, *, latents: int, number: int) -> LayerCost:
-    wide, frames = config.width, latents * 2**config.halvings
+    wide = config.width
+    frames = latents * 2**config.halvings
     layers = _matmul_cost(
         2 * 3 * 2 * config.bands * wide, positions=frames, activations=frames * (3 * number * wide + 8 * FLOAT32_BYTES * config.bands)
     )
@@ -167,7 +177,9 @@ def audio_vae_layers(config: AudioVAEConfig, *, latents: int, number: int) -> La
 
 def vocoder_layers(config: VocoderConfig, *, frames: int, number: int) -> LayerCost:
     """Count the vocoder on both channels of stereo audio."""
-    wide, positions, bins = config.width, 2 * frames, config.window // 2 + 1
+    wide = config.width
+    positions = 2 * frames
+    bins = config.window // 2 + 1
     ends = _matmul_cost(
         wide * (5 * config.bands + bins), positions=positions, activations=positions * (number * wide + 5 * FLOAT32_BYTES * bins)
     )
@@ -176,8 +188,11 @@ def vocoder_layers(config: VocoderConfig, *, frames: int, number: int) -> LayerC
 
 def backbone_layers(config: BackboneConfig, *, tokens: int, guides: int = 0) -> LayerCost:
     """Count the linear layers and convolutions of a backbone. `models/activations.py` counts its activations."""
-    wide, both, numbers = config.width, tokens + guides, config.patch * config.latent_channels
-    square, feed_forward = wide**2, 2 * config.feed_forward * wide**2
+    wide = config.width
+    both = tokens + guides
+    numbers = config.patch * config.latent_channels
+    square = wide**2
+    feed_forward = 2 * config.feed_forward * wide**2
     attention = (
         _matmul_cost(6 * square + feed_forward, positions=both) + _matmul_cost(2 * square, positions=CAPTION_TOKENS) + LayerCost(count=10)
     )
@@ -201,7 +216,9 @@ def lora_weights(config: BackboneConfig, *, rank: int, with_convolutions: bool) 
 
 def bridge_weights(config: AudioStreamConfig) -> tuple[int, int]:
     """Count the parameters of the bridges by which the audio attends to the video, and the video to the audio."""
-    video, audio, inner = config.video_width, config.sound.width, config.bridge_width
+    video = config.video_width
+    audio = config.sound.width
+    inner = config.bridge_width
     look = inner // 4 * (video + 3 * POOLED_SIDE**2 * inner) + 2 * inner * (inner + audio)
     listen = inner * (7 * audio + video)
     return config.sound.attention_blocks * look, config.sound.attention_blocks * listen

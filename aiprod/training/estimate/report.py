@@ -49,7 +49,8 @@ def part_rows(needs: RunNeeds, parts: Sequence[str]) -> list[tuple[str, ...]]:
     """Return one table row for each part, with the columns of `HEADER`."""
     rows = list[tuple[str, ...]]()
     for part in parts:
-        settings, seconds = needs.recipe.parts[part], needs.seconds_of(part)
+        settings = needs.recipe.parts[part]
+        seconds = needs.seconds_of(part)
         counts = (settings.steps, settings.batch, settings.rows)
         rows.append(
             (part, *map(str, counts), format_bytes(needs.steps[part].peak), "-" if isnan(needs.speed) else format_duration(seconds))

@@ -80,8 +80,10 @@ class StepNeeds:
 
 
 def step_needs(recipe: ModelRecipe, part: str, *, workers: int = 1) -> StepNeeds:
-    settings, work = recipe.parts[part], PART_COSTS[part](recipe, part)
-    batch, batches = work.batch, settings.batch // settings.rows
+    settings = recipe.parts[part]
+    work = PART_COSTS[part](recipe, part)
+    batch = work.batch
+    batches = settings.batch // settings.rows
     weights = FLOAT32_BYTES * (work.trained + work.frozen)
     gradients = FLOAT32_BYTES * work.trained
     state = gradients * (1 + OPTIMIZER_MOMENTS[recipe.sized.optimizer])  # optimizer state and EMA
@@ -145,7 +147,8 @@ def _vae(recipe: ModelRecipe, part: str) -> PartCost:
 
 def _upsampler(recipe: ModelRecipe, part: str) -> PartCost:
     """Count the upsampler's step, in which the VAE first encodes each window at both sizes."""
-    size, rows = recipe.sized, recipe.parts[part].rows
+    size = recipe.sized
+    rows = recipe.parts[part].rows
     frames, height, width = window = _window(recipe, size.upsampler_crop)
     encoder, decoder = vae_layers(size.vae, window, number=_number(recipe))
     low = (ceil(frames / GRID.time), height // GRID.space // 2, width // GRID.space // 2)
@@ -162,7 +165,8 @@ def _upsampler(recipe: ModelRecipe, part: str) -> PartCost:
 
 def _preview(recipe: ModelRecipe, part: str) -> PartCost:
     """Count the preview's step, in which only the VAE computes, one window at a time and in float32."""
-    window, rows = _window(recipe, recipe.sized.vae_crop), recipe.parts[part].rows
+    window = _window(recipe, recipe.sized.vae_crop)
+    rows = recipe.parts[part].rows
     encoder, decoder = vae_layers(recipe.sized.vae, window, number=FLOAT32_BYTES)
     vae = encoder + decoder
     return PartCost(BatchCost(rows, rows * vae.flops, rows * vae.count, _vae_working(vae, window)), trained=0, frozen=_numbers(vae))
@@ -211,7 +215,8 @@ def _backbone(
     frames, _, width = latents
     tokens = _tokens(config, latents)
     appended = round(guides * tokens / frames)
-    both, blocks = tokens + appended, max(config.attention_blocks + config.convolution_blocks, 1)
+    both = tokens + appended
+    blocks = max(config.attention_blocks + config.convolution_blocks, 1)
     levels = 1 if width % config.patch else frames / tokens  # a row that does not fill its patches ends the sharing
     layers = backbone_layers(config, tokens=tokens, guides=appended)
     unit = rows * both * config.width
@@ -236,7 +241,8 @@ def _backbone(
 
 def _with_stills(recipe: ModelRecipe, *, is_half: bool, rows: int, lora: int | None = None) -> BatchCost:
     """Count a batch of the denoiser, to some of which keyframes are appended."""
-    config, latents = recipe.sized.backbone, latent_grid_of(recipe, is_half=is_half)
+    config = recipe.sized.backbone
+    latents = latent_grid_of(recipe, is_half=is_half)
     usual = _backbone(recipe, config, latents, rows=rows, guides=CONDITIONING_PROBABILITIES.stills * (1 + MAX_KEYFRAMES) / 2, lora=lora)
     return usual.mixed(_backbone(recipe, config, latents, rows=rows, guides=MAX_KEYFRAMES, lora=lora), fraction=0)
 
@@ -250,7 +256,8 @@ def _lora(recipe: ModelRecipe, *, with_convolutions: bool) -> int:
 
 
 def _phase(recipe: ModelRecipe, part: str) -> PartCost:
-    rows, weights = recipe.parts[part].rows, _denoiser_weights(recipe)
+    rows = recipe.parts[part].rows
+    weights = _denoiser_weights(recipe)
     lora = _lora(recipe, with_convolutions=True) if part == "refinement" else None
     half = _with_stills(recipe, is_half=True, rows=rows, lora=lora)
     full = _with_stills(recipe, is_half=False, rows=max(rows // FULL_RESOLUTION_TOKEN_FACTOR, 1), lora=lora)
@@ -266,14 +273,16 @@ def _refiner(recipe: ModelRecipe, part: str) -> PartCost:
 
 
 def _distilled(recipe: ModelRecipe, part: str) -> PartCost:
-    lora, latents = _lora(recipe, with_convolutions=True), latent_grid_of(recipe, is_half=True)
+    lora = _lora(recipe, with_convolutions=True)
+    latents = latent_grid_of(recipe, is_half=True)
     return PartCost(
         _backbone(recipe, recipe.sized.backbone, latents, rows=recipe.parts[part].rows, lora=lora), lora, _denoiser_weights(recipe)
     )
 
 
 def _control(recipe: ModelRecipe, part: str) -> PartCost:
-    lora, latents = _lora(recipe, with_convolutions=False), latent_grid_of(recipe, is_half=True)
+    lora = _lora(recipe, with_convolutions=False)
+    latents = latent_grid_of(recipe, is_half=True)
     batch = _backbone(recipe, recipe.sized.backbone, latents, rows=recipe.parts[part].rows, guides=latents[0], lora=lora)
     return PartCost(batch, lora, _denoiser_weights(recipe))
 
@@ -285,8 +294,11 @@ def _camera(recipe: ModelRecipe, part: str) -> PartCost:
 
 def _audio(recipe: ModelRecipe, part: str) -> PartCost:
     """Count a step of the audio stream, beside a video pass without gradients. `listening` needs gradients through both."""
-    size, rows, stream = recipe.sized, recipe.parts[part].rows, recipe.sized.sound_stream
-    latents, audio_latents = latent_grid_of(recipe, is_half=True), (round(recipe.video.seconds * size.audio_vae.latent_rate), 1, 1)
+    size = recipe.sized
+    rows = recipe.parts[part].rows
+    stream = recipe.sized.sound_stream
+    latents = latent_grid_of(recipe, is_half=True)
+    audio_latents = (round(recipe.video.seconds * size.audio_vae.latent_rate), 1, 1)
     unit = rows * _tokens(size.backbone, latents) * size.backbone.width
     look, listen = bridge_weights(stream)
     own = backbone_layers(stream.sound, tokens=0).weights + look

@@ -27,7 +27,8 @@ class Batches:
     """
 
     def __init__(self, examples: Sequence[Example], *, size: int, steps: int, seed: int) -> None:
-        self._size, self._seed = size, seed
+        self._size = size
+        self._seed = seed
         self._buckets = dict[Bucket, list[Example]]()
         for example in examples:
             self._buckets.setdefault(Bucket(example.video, example.audio is not None), []).append(example)

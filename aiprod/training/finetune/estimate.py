@@ -48,10 +48,12 @@ def estimate_run(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *,
     blocks = {match[1] for name in shapes if (match := re.match(r"(\w*blocks\.\d+)\.", name))}
     width = max(shape[0] for name, shape in shapes.items() if re.search(r"attn1\.to_out\.0|attention\.out", name))
     weights_per_block = sum(prod(shape) for name, shape in shapes.items() if re.match(r"\w*blocks\.\d+\.", name)) / max(len(blocks), 1)
-    rows, tokens = ceil(recipe.batch / workers), [_tokens_of(clip, recipe, family) for clip in clips if clip.bucket is not None]
+    rows = ceil(recipe.batch / workers)
+    tokens = [_tokens_of(clip, recipe, family) for clip in clips if clip.bucket is not None]
     value_bytes = 2 if recipe.precision == "bfloat16" else 4
     stored = STORED_BYTES[recipe.stored_as or family.options.dtype_name]
-    weight_bytes, shards = stored * weight_count, workers if recipe.sharded else 1
+    weight_bytes = stored * weight_count
+    shards = workers if recipe.sharded else 1
     if recipe.offloads_weights:
         # The weights outside the blocks, and the one block that is computing.
         weight_bytes = value_bytes * (weight_count - (len(blocks) - 1) * weights_per_block)
@@ -106,7 +108,8 @@ def _tokens_of(clip: Clip, recipe: TuningRecipe, family: Family) -> int:
 @cache
 def measured_speed(name: str, precision: str) -> float:
     """Measure the FLOP/s that training reaches on a device of this machine."""
-    device, side = torch.device(name), 4096 if name.startswith("cuda") else 768
+    device = torch.device(name)
+    side = 4096 if name.startswith("cuda") else 768
     one, other = torch.ones(2, side, side, device=device, dtype=getattr(torch, precision))
 
     def multiply() -> None:

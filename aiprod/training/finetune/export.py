@@ -39,7 +39,8 @@ def export_lora(adapters: Adapters, file: Path, *, expert: Expert[Family], refer
     Raises NumericalError if the LoRA is not finite or has no effect, and CheckpointError if the file differs from
     what was trained.
     """
-    lora, family = adapters.as_lora(file.stem), expert.family
+    lora = adapters.as_lora(file.stem)
+    family = expert.family
     _check_factors(lora)
     renamed = {hooks_of(family).file_name(layer): pair for layer, pair in lora.factors.items()}
     with replacing(file) as partial:

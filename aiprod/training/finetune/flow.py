@@ -90,8 +90,13 @@ class FlowLoss:
         adapters: Adapters | None = None,
         levels: tuple[float, float] = ALL_NOISE_LEVELS,
     ) -> None:
-        self._recipe, self._network, self._prompts, self._adapters = recipe, network, prompts, adapters
-        self._shift, self._grid, self._bounds = partial(hooks_of(family).shift, family), family.grid, levels
+        self._recipe = recipe
+        self._network = network
+        self._prompts = prompts
+        self._adapters = adapters
+        self._shift = partial(hooks_of(family).shift, family)
+        self._grid = family.grid
+        self._bounds = levels
         self.batches = Batches(examples, size=recipe.batch, steps=recipe.steps * recipe.accumulation, seed=recipe.seed)
 
     def loss(self, step: int) -> Loss:
@@ -156,8 +161,10 @@ class FlowLoss:
     ) -> Float[Tensor, "R"]:
         """Return the error of each clip. If `compares`, some rank has a clip that is compared with the network without the LoRA."""
         clean = torch.cat([read_latents(example.latents, name=example.name) for example in examples]).float()
-        noisy, texts = add_noise(clean, noise=noise, sigma=levels), [prompt.text for prompt in prompts]
-        target, audio = rearrange(noise - clean, "b c t h w -> b (t h w) c"), None
+        noisy = add_noise(clean, noise=noise, sigma=levels)
+        texts = [prompt.text for prompt in prompts]
+        target = rearrange(noise - clean, "b c t h w -> b (t h w) c")
+        audio = None
         if audio_noise is not None:
             clean_audio = _audio_latents(examples)
             audio = clean_audio.lerp(audio_noise, reduce(levels, "b c t h w -> b 1 1", "max"))
@@ -184,7 +191,8 @@ class FlowLoss:
         """Return the network's velocity for these clips at noise level 0.5, with the same noise every time."""
         clean = torch.cat([read_latents(example.latents, name=example.name) for example in examples]).float()
         generator = torch.Generator().manual_seed(0)
-        noise, levels = torch.randn(clean.shape, generator=generator), torch.full_like(clean[:, :1], 0.5)
+        noise = torch.randn(clean.shape, generator=generator)
+        levels = torch.full_like(clean[:, :1], 0.5)
         audio_noise = self._audio_noise(examples, generator)
         audio = None if audio_noise is None else _audio_latents(examples).lerp(audio_noise, 0.5)
         return self._predict(
@@ -220,7 +228,8 @@ class FlowLoss:
 
 def training_prompts(recipe: TuningRecipe, captions: Iterable[str]) -> list[str]:
     """Return all prompts that clips may be shown with."""
-    preservation, captions = recipe.preservation, list(captions)
+    preservation = recipe.preservation
+    captions = list(captions)
     others = (*(without_trigger(caption, recipe.trigger) for caption in captions), *preservation.prompts) if preservation.share else ()
     return list(dict.fromkeys((EMPTY_PROMPT, *captions, *others)))
 

@@ -52,7 +52,8 @@ def with_lora_layout(recipe: TuningRecipe, family: Family, *, wished: Collection
     loras = [lora for expert in experts_of(recipe, family) if (lora := load_initial_lora(recipe, family, expert))]
     if not loras:
         raise InvalidRequestError(f"from_lora has no LoRA for the transformer of {recipe.transformer} noise; name that one", field=FIELD)
-    hooks, groups = hooks_of(family), list(recipe.layers)
+    hooks = hooks_of(family)
+    groups = list(recipe.layers)
     # The layer that learns the trigger word has an adapter of its own, which does not count towards the rank.
     word_layer = hooks.reader if recipe.preservation.share and recipe.preservation.word_factors else None
     ranks = {layer: len(pair.down) for lora in loras for layer, pair in lora.factors.items() if layer != word_layer}

@@ -61,7 +61,8 @@ def files_to_publish(run: Path, *, repository: str) -> dict[str, Path | bytes]:
 
 def write_model_card(recipe: TuningRecipe, family: Family, *, clips: int, samples: list[Sample], repository: str) -> str:
     """Return the model card of a LoRA."""
-    base, task = hooks_of(family).repository(family), "image-to-video" if family.required_fields else "text-to-video"
+    base = hooks_of(family).repository(family)
+    task = "image-to-video" if family.required_fields else "text-to-video"
     names = {expert.lora_name(recipe.name): expert.noise for expert in experts_of(recipe, family)}
     # The card's YAML metadata, which the Hugging Face Hub reads.
     facts: dict[str, Any] = {"license": "other", "license_name": "that-of-the-base-model", "pipeline_tag": task}

@@ -21,7 +21,8 @@ def word_direction(with_word: Iterable[PromptEmbeds], known: Iterable[PromptEmbe
 
     This is the top generalized eigenvector of the two sets' second-moment matrices.
     """
-    word_tokens, known_tokens = _tokens(with_word), _tokens(known)
+    word_tokens = _tokens(with_word)
+    known_tokens = _tokens(known)
     known_moments = known_tokens.T @ known_tokens / len(known_tokens)
     whitening = torch.linalg.inv(
         torch.linalg.cholesky(known_moments + RIDGE * known_moments.diagonal().mean() * torch.eye(len(known_moments)).double())

@@ -65,7 +65,8 @@ def plan_phases(file: Path, wishes: Mapping[str, Any], *, folder: Path | None, w
 
 def _create_random_denoiser(curriculum: Curriculum, folder: Path) -> Path | None:
     """Create a randomly initialized denoiser, and return its folder. Return None if the model already has a denoiser."""
-    family, subfolder = make_family(curriculum.model, weights=curriculum.weights), folder / INITIAL_WEIGHTS_FOLDER
+    family = make_family(curriculum.model, weights=curriculum.weights)
+    subfolder = folder / INITIAL_WEIGHTS_FOLDER
     hooks = hooks_of(family)
     if family.has(COMPONENT):
         return None

@@ -179,7 +179,8 @@ def plan_run(
     if "num_frames" not in wishes.get("size", {}) and (shorter := _shortened(recipe, family, clips, workers=workers)):
         allowed = f"{shorter.size.num_frames} frames of each clip, not {recipe.size.num_frames}"
         watcher.say(f"warning: memory allows {allowed}; smaller ones allow more")
-        recipe, clips = shorter, check_dataset(shorter, family, watcher, folder=folder)
+        recipe = shorter
+        clips = check_dataset(shorter, family, watcher, folder=folder)
     recipe = _with_steps(recipe, wishes, family, clips=sum(clip.bucket is not None for clip in clips))
     check_samples(recipe, family, clips)
     return _check(recipe, family, clips, folder=folder, workers=workers)

@@ -73,8 +73,10 @@ def curve_html(title: str, points: Sequence[tuple[int, float]]) -> str:
     """Return a figure that shows values by step; nothing for fewer than two."""
     if len(points) < 2:
         return ""
-    (first, last), values = (points[0][0], points[-1][0]), [value for _, value in points]
-    low, span = min(values), (max(values) - min(values)) or 1.0
+    first, last = (points[0][0], points[-1][0])
+    values = [value for _, value in points]
+    low = min(values)
+    span = (max(values) - min(values)) or 1.0
     places = " ".join(
         f"{(step - first) / (last - first) * WIDTH:.1f},{HEIGHT - (value - low) / span * HEIGHT:.1f}" for step, value in points
     )

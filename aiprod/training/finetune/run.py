@@ -98,7 +98,9 @@ def _record_start(run: Run, watcher: Watcher) -> None:
 
 def _parts_to_train(run: Run, watcher: Watcher) -> Generator[PartToTrain]:
     """Encode the clips, and yield one part to train for each unfinished denoiser. Then make the last samples and the report."""
-    recipe, family, folder = run.recipe, run.family, run.folder
+    recipe = run.recipe
+    family = run.family
+    folder = run.folder
     unfinished = [expert.label for expert, file in zip(run.experts, run.results, strict=True) if not _has_ended(run, expert, file)]
     float8_advice = "add stored_as=float8, or " if hooks_of(family).offloads and recipe.kind != "full" and not recipe.stored_as else ""
     with _memory_errors(recipe, "the encoders", way_out=f"{float8_advice}{OUT_OF_MEMORY_HINT}"):
@@ -157,7 +159,9 @@ def _train(
     bar: ProgressBar,
 ) -> None:
     """Load one denoiser, take the steps that it has left, and write its result."""
-    recipe, own, label = run.recipe, run.folder / expert.label, expert.label
+    recipe = run.recipe
+    own = run.folder / expert.label
+    label = expert.label
     placement = Placement(torch.device(recipe.device), recipe.checkpointing, recipe.offloads_weights, _is_sharded(recipe))
     network = hooks_of(run.family).network(trained_family(recipe, expert.family), placement)
     adapters = None if recipe.kind == "full" else _attach_adapters(run, network, prompts)
@@ -262,7 +266,8 @@ def _out_of_the_way(network: nn.Module, recipe: TuningRecipe) -> Iterator[None]:
 
 def _encode(run: Run, watcher: Watcher) -> tuple[list[Example], dict[str, Path]]:
     """Return the clips as they are trained, and the file of each encoded caption."""
-    reference, cache = run.recipe.reference, Cache(default_cache(), run.family, device=torch.device(run.recipe.device))
+    reference = run.recipe.reference
+    cache = Cache(default_cache(), run.family, device=torch.device(run.recipe.device))
     control = None if reference is None else Control(reference.control, reference.downscale)
     texts = training_prompts(run.recipe, (caption for clip in run.used for caption in clip.row.captions))
     if count_ranks() > 1:  # each encodes some, and then all find everything
@@ -282,8 +287,10 @@ def _attach_adapters(run: Run, network: TrainedNetwork, prompts: Mapping[str, Pa
     Where other prompts are preserved, a new word gets factors of its own, which see nothing but the word.
     """
     torch.manual_seed(run.recipe.seed)
-    modules, fixed = layer_pattern(run.recipe.layers, run.family), dict[str, Tensor]()
-    preservation, reader = run.recipe.preservation, hooks_of(run.family).reader
+    modules = layer_pattern(run.recipe.layers, run.family)
+    fixed = dict[str, Tensor]()
+    preservation = run.recipe.preservation
+    reader = hooks_of(run.family).reader
     if preservation.share and preservation.word_factors and reader is not None:
         captions = {caption for clip in run.used for caption in clip.row.captions}
         with_word, known = ([read_embeds(file) for text, file in prompts.items() if (text in captions) == new] for new in (True, False))
@@ -295,8 +302,12 @@ class _Result:
     """Holds and exports what is trained: the network's adapters, or the network itself."""
 
     def __init__(self, run: Run, expert: Expert[Family], flow: FlowLoss, network: TrainedNetwork, adapters: Adapters | None) -> None:
-        self._run, self._flow, self._network, self._adapters = run, flow, network.module, adapters
-        self._expert, self._name = expert, f"{expert.lora_name(run.recipe.name)}.safetensors"
+        self._run = run
+        self._flow = flow
+        self._network = network.module
+        self._adapters = adapters
+        self._expert = expert
+        self._name = f"{expert.lora_name(run.recipe.name)}.safetensors"
         self.trained = network.module.requires_grad_(True) if adapters is None else adapters
         frozen = hooks_of(run.family).frozen
         for name, layer in network.module.named_modules():

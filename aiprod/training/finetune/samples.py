@@ -79,9 +79,13 @@ class Sampler:
     """Makes the sample videos of a run. `prompts` are what they show."""
 
     def __init__(self, recipe: TuningRecipe, family: Family, examples: Sequence[Example], *, folder: Path) -> None:
-        self._family, self._folder, self._device = family, folder / SAMPLES_FOLDER, torch.device(recipe.device)
-        self._recipe, self._follows = recipe, recipe.reference is not None
-        count, pipeline = recipe.samples.count, IC_LORA_PIPELINE if self._follows else recipe.samples.pipeline
+        self._family = family
+        self._folder = folder / SAMPLES_FOLDER
+        self._device = torch.device(recipe.device)
+        self._recipe = recipe
+        self._follows = recipe.reference is not None
+        count = recipe.samples.count
+        pipeline = IC_LORA_PIPELINE if self._follows else recipe.samples.pipeline
         if self._follows:
             examples = [
                 each for each in examples if each.video.num_frames > 1 and each.follows and each.follows.stat().st_size <= MAX_BYTES
@@ -97,7 +101,8 @@ class Sampler:
             prompts = (replace_placeholder(prompt, recipe.trigger) for prompt in recipe.samples.prompts)
             chosen = [replace(chosen[index % count], caption=prompt) for index, prompt in enumerate(prompts)]
         self._examples = chosen
-        self._pipeline, self._steps = recipe.samples.pipeline, recipe.samples.steps
+        self._pipeline = recipe.samples.pipeline
+        self._steps = recipe.samples.steps
         self.prompts = tuple(example.caption for example in chosen)
 
     def make(self, step: int, trained: TrainedModel | None, *, expert: str = "", is_new: bool = False) -> None:

@@ -44,7 +44,8 @@ def _is_usable(version: Path, family: Family) -> bool:
 
 def _is_own(version: Path, file: Path) -> bool:
     """Return whether a served file is this result, or an earlier one of its run. A copy of a run's folder is another run."""
-    folder, holder = file.parent, owner_of(version)
+    folder = file.parent
+    holder = owner_of(version)
     if holder is not None and holder != folder.resolve() and is_run(holder):
         return False
     return any(filecmp.cmp(version, own, shallow=False) for own in (file, *folder.glob(f"{CHECKPOINTS}/*/{file.name}")))

@@ -33,7 +33,8 @@ def main() -> None:
     try:
         recipe, make_objective = READ_RECIPE.load()(arguments.recipe, arguments.overrides)
         check_device(recipe.device)
-        folder, output = arguments.folder or Path("runs") / arguments.recipe.stem, arguments.output or default_output()
+        folder = arguments.folder or Path("runs") / arguments.recipe.stem
+        output = arguments.output or default_output()
         objective = make_objective(recipe, output=output)
         begin_run(recipe.model_dump(mode="json"), folder=folder, output=output, step=saved_step(folder))
         objective.train(folder)

@@ -55,8 +55,10 @@ def control_clips(
     control: str, seeds: Sequence[int], *, mix: SceneMix, num_frames: int, size: int, frame_rate: float
 ) -> UInt8[Tensor, "B T H W 3"]:
     """Render the control videos of the scenes with these seeds. Several controls, as in flow+tracks, alternate."""
-    names, shown = control.split("+"), list[Tensor]()
+    names = control.split("+")
+    shown = list[Tensor]()
     for seed, scene in zip(seeds, scenes_from_seeds(seeds, mix=mix), strict=True):
-        clip, name = render([scene], num_frames=num_frames, height=size, width=size, frame_rate=frame_rate), names[seed % len(names)]
+        clip = render([scene], num_frames=num_frames, height=size, width=size, frame_rate=frame_rate)
+        name = names[seed % len(names)]
         shown.append(CONTROL_RENDERERS[name](clip, frame_rate) if name in CONTROL_RENDERERS else CONTROLS[name](clip.frames))
     return torch.cat(shown)

@@ -75,7 +75,8 @@ def load_or_sample(
 
     Each batch has a file, so making them can be interrupted, and a larger set begins with a smaller one.
     """
-    digest, parts = digest_of_sampling(settings, weights=weights), list[dict[str, Tensor]]()
+    digest = digest_of_sampling(settings, weights=weights)
+    parts = list[dict[str, Tensor]]()
     for start in range(0, count, batch):
         rows = range(start, min(start + batch, count))
         file = Path(f"{stem}_{digest}_{rows.start}_{rows.stop}.safetensors")

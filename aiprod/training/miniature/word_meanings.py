@@ -38,7 +38,8 @@ def find_meanings(scenes: Iterable[Scene], *, count: int, drop: float, rng: rand
     scenes = list(scenes)
     # Each vector counts captions: index 0 counts all of them, and index 1 + k those that state the value k. `totals`
     # covers all captions, and `by_word` those that contain a given word.
-    totals, by_word = torch.zeros(1 + len(VALUE_INDICES)), dict[int, Tensor]()
+    totals = torch.zeros(1 + len(VALUE_INDICES))
+    by_word = dict[int, Tensor]()
     for language in LANGUAGES:
         for scene in scenes:
             caption = write_caption(scene, language=language, rng=rng, drop=drop)

@@ -79,7 +79,8 @@ class AudioVAEObjective(Objective[AudioVAERecipe, AudioVAE]):
         mu, logvar = self.model.posterior(spectrogram)
         noise = torch.randn(mu.shape, generator=torch.Generator().manual_seed(seed)).to(mu.device)
         again = self.model.reconstruct(mu + noise * torch.exp(0.5 * logvar))
-        l1, mse = F.l1_loss(again, spectrogram), F.mse_loss(again, spectrogram)
+        l1 = F.l1_loss(again, spectrogram)
+        mse = F.mse_loss(again, spectrogram)
         kl = -0.5 * torch.mean(1 + logvar - mu.square() - logvar.exp())
         loss = l1 + mse + self.recipe.kl_weight * kl
         if self.known is None:
@@ -107,7 +108,8 @@ class VocoderObjective(Objective[VocoderRecipe, Vocoder]):
         return {"held_out": errors["loss"]} if errors else {}
 
     def _errors(self, samples: Waveforms, *, seed: int) -> dict[str, Tensor]:
-        config, waveforms = self.recipe.model, samples.flatten(0, 1)
+        config = self.recipe.model
+        waveforms = samples.flatten(0, 1)
         filters = mel_filters(rate=config.sample_rate, window=config.window, bands=config.bands)
         spectrogram = log_mel(waveforms, window=config.window, hop=config.hop, filters=filters)
         window = torch.hann_window(config.window)

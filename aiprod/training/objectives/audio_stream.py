@@ -89,7 +89,9 @@ class AudioStreamObjective(Objective[AudioStreamRecipe, SoundStream]):
         return mean_metrics({"held_out": self.velocity_error(batch, rng=random.Random(number))} for number, batch in batches)
 
     def _with_noise(self, batch: Clips, rng: random.Random) -> ClipsWithAudio:
-        recipe, config, generator = self.recipe, self.vae.config, seeded_generator(rng.getrandbits(62))
+        recipe = self.recipe
+        config = self.vae.config
+        generator = seeded_generator(rng.getrandbits(62))
         levels = torch.sigmoid(recipe.sigmas.mean + recipe.sigmas.std * torch.randn(len(batch.latents), generator=generator))
         audio_levels = torch.zeros_like(levels) if recipe.listening else recipe.model.lagging(levels)
         if not recipe.listening:

@@ -197,7 +197,8 @@ class Objective(Generic[R, M]):
         return fastest_dtype(recipe.device) if recipe.precision == "fastest" else getattr(torch, recipe.precision)
 
     def _carry_out(self, loop: Loop, watch: Callable[[int], None]) -> StepMetrics:
-        recipe, start = self.recipe, loop.extra_state["start"]
+        recipe = self.recipe
+        start = loop.extra_state["start"]
 
         def evaluate() -> StepMetrics:
             with torch.no_grad(), autocast(recipe.device, loop.dtype):

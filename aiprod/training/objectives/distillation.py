@@ -138,8 +138,10 @@ class DistillationObjective(Objective[DistillationRecipe, HybridBackbone]):
 
     def velocity_error(self, lesson: TeacherBatch, *, levels: list[int]) -> Float[Tensor, ""]:
         """Return the student's error, each row at its own one of the noise levels."""
-        latents, free = lesson.trajectories.latents, lesson.trajectories.free.to(self.device)
-        rows, following = list(range(len(levels))), [level + 1 for level in levels]
+        latents = lesson.trajectories.latents
+        free = lesson.trajectories.free.to(self.device)
+        rows = list(range(len(levels)))
+        following = [level + 1 for level in levels]
         here, there = (latents[rows, each].to(self.device).float() for each in (levels, following))
         sigmas = rearrange(torch.tensor(self.sigmas), "k -> k 1 1 1 1")
         sigma, next_sigma = (sigmas[each].to(self.device) for each in (levels, following))

@@ -179,7 +179,8 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
         return mean_metrics(map(self._held_out_errors, self.source.held_out()))
 
     def _held_out_errors(self, batch: Clips) -> dict[str, Tensor]:
-        generator, drafts = seeded_generator(0), self.recipe.drafts
+        generator = seeded_generator(0)
+        drafts = self.recipe.drafts
         if self.recipe.control is not None and self.recipe.control.own_steps:
             return {"held_out": (self.sample_with_loss(batch, generator)[1] - batch.latents).square().mean()}
         first = torch.full((len(batch.latents), 1, 1, 1, 1), 1.0 if drafts is None else drafts.highest)
@@ -192,7 +193,8 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
         }
 
     def finish(self) -> None:
-        recipe, control = self.recipe, self.recipe.control
+        recipe = self.recipe
+        control = self.recipe.control
         if control is not None:
             lora = self.lora.as_lora(recipe.component)
             self.write_lora(lora, component=str(recipe.start_from), control=control.name, downscale=str(control.downscale))
@@ -275,7 +277,8 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
     def draw_first_sigmas(self, count: int, generator: torch.Generator) -> PerClip:
         if self.recipe.drafts is None:
             return torch.ones(count, 1, 1, 1, 1)
-        lowest, highest = self.recipe.drafts.lowest, self.recipe.drafts.highest
+        lowest = self.recipe.drafts.lowest
+        highest = self.recipe.drafts.highest
         return lowest + (highest - lowest) * torch.rand(count, 1, 1, 1, 1, generator=generator)
 
     def draw_noise_levels(self, batch: Clips, rng: random.Random, generator: torch.Generator, *, first: PerClip) -> Levels:
@@ -296,7 +299,8 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
 
     def append_reference(self, batch: Clips, rng: random.Random | None = None) -> GuideTokens | None:
         """Append the control's frames at the same positions; a smaller reference covers the same area. They are clean without `rng`."""
-        control, video = self.recipe.control, batch.video
+        control = self.recipe.control
+        video = batch.video
         if control is None:
             return None
         size = replace(video, height=video.height // control.downscale, width=video.width // control.downscale)
@@ -308,7 +312,8 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
         """Append later frames as keyframes: clean in 80 % of the cases, otherwise with some noise."""
         if rng.random() >= self.recipe.given.stills or batch.video.num_frames == 1:
             return None
-        still, parts = replace(batch.video, num_frames=1), list[GuideTokens]()
+        still = replace(batch.video, num_frames=1)
+        parts = list[GuideTokens]()
         for frame, latents in batch.keyframes(rng.randint(1, MAX_KEYFRAMES), rng).items():
             positions = guide_positions(still, video=batch.video, frame=frame, grid=GRID)
             parts.append(guide_tokens(latents, positions, patch=self.recipe.model.patch))

@@ -14,7 +14,9 @@ Rows = Float[Tensor, "N D"]  # N samples of D features
 
 def principal_components(batches: Iterable[Rows], *, count: int) -> tuple[Float[Tensor, " D"], Float[Tensor, "D K"], Float[Tensor, " K"]]:
     """Return the mean of all rows, the `count` directions in which they vary most, and their standard deviation in each."""
-    total, sums, squares = 0, torch.zeros(()), torch.zeros(())
+    total = 0
+    sums = torch.zeros(())
+    squares = torch.zeros(())
     for (rows,) in _join_batches((batch,) for batch in batches):
         total += len(rows)
         sums = sums + rows.sum(dim=0).cpu().double()

@@ -28,7 +28,8 @@ def trajectory_loss(
     At each step, the loss compares the predicted clean latents with the true ones, `clean`. `free` is 1 for frames
     that are generated, and 0 for frames that are given.
     """
-    x, errors = torch.where(free > 0, noise, clean), list[Tensor]()
+    x = torch.where(free > 0, noise, clean)
+    errors = list[Tensor]()
     for sigma, next_sigma in pairwise(sigmas):
         velocity = predict(x, free * sigma)
         residual = (x - sigma * velocity - clean) * free

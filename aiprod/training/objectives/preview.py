@@ -67,8 +67,10 @@ class PreviewObjective:
         if not is_rank_zero():
             return {}
         # For each of the four quarters: the inputs are four latents and a bias, and the outputs are its RGB pixels.
-        inputs, outputs = 4 * self.recipe.model.latent_channels + 1, 3 * self.recipe.model.patch**2 // 4
-        squares, products = torch.zeros(4, inputs, inputs).double(), torch.zeros(4, inputs, outputs).double()
+        inputs = 4 * self.recipe.model.latent_channels + 1
+        outputs = 3 * self.recipe.model.patch**2 // 4
+        squares = torch.zeros(4, inputs, inputs).double()
+        products = torch.zeros(4, inputs, outputs).double()
         for number in range(self.batches):
             for clip in self.source.draw(number, random.Random(number)):
                 given, wanted = self._rows(*self._seen(clip))

@@ -92,7 +92,8 @@ class VAEObjective(Objective[VAERecipe, VideoVAE]):
     def _latents_for_statistics(self) -> Tensor:
         """Encode clips that follow those of the last step."""
         source, stride = (self.source, 1) if self.varied is None else (self.varied, STATISTICS_STRIDE)
-        latents, clips = list[Tensor](), 0
+        latents = list[Tensor]()
+        clips = 0
         while clips < self.recipe.statistics_clips:
             frames = self._batch(source, self.recipe.batches + stride * len(latents))
             latents.append(rearrange(self.model.posterior(frames).mu.float(), "b c t h w -> c (b t h w)").cpu())

@@ -38,7 +38,8 @@ class AudioStore:
 
     def read(self, span: Span, *, seconds: float, start: float = 0.0) -> Float[Tensor, "2 N"]:
         """Return `seconds` of a span's audio from the second `start` on, padded with silence if the span ends earlier."""
-        first, count = round(start * self.rate), round(seconds * self.rate)
+        first = round(start * self.rate)
+        count = round(seconds * self.rate)
         samples = read_cache_entry(self._file(span), name=f"the sound of {span.file.name}")["samples"][:, first : first + count].float()
         return F.pad(samples, (0, count - samples.shape[1]))
 

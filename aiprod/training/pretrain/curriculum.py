@@ -58,10 +58,12 @@ def spans_of_phase(
         return own
     measured = torch.tensor([measures(span) for span in spans])
     if phase in PHASE_RANGES:
-        order, (begin, end) = _ranks(measured).sum(dim=1).argsort(stable=True), PHASE_RANGES[phase]
+        order = _ranks(measured).sum(dim=1).argsort(stable=True)
+        begin, end = PHASE_RANGES[phase]
     else:  # the best clips are those that the VAE reconstructs best, for how much happens in them
         ranks = _ranks(measured)
-        order, (begin, end) = (ranks[:, 2] - ranks[:, :2].mean(dim=1)).argsort(stable=True), (0.0, BEST_FRACTION)
+        order = (ranks[:, 2] - ranks[:, :2].mean(dim=1)).argsort(stable=True)
+        begin, end = (0.0, BEST_FRACTION)
     first = min(round(begin * len(spans)), len(spans) - 1)
     return [spans[index] for index in sorted(order[first : max(round(end * len(spans)), first + 1)].tolist())]
 

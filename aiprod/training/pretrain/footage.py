@@ -124,7 +124,8 @@ def _still_held_out(clips: Sequence[Clip], noted: Sequence[Mapping[str, Any]]) -
     """Return the clips that were held out, by their content. One that was saved anew is known by its name."""
     held_out = [row for row in noted if row["is_held_out"]]
     digests = {row["digest"] for row in held_out}
-    known, present = {row["digest"] for row in noted}, {clip.digest for clip in clips}
+    known = {row["digest"] for row in noted}
+    present = {clip.digest for clip in clips}
     replaced = {row["video"] for row in held_out if row["digest"] not in present}
     found = (clip for clip in clips if clip.digest in digests or (clip.digest not in known and printable_name(clip.row.name) in replaced))
     return list({clip.digest: clip for clip in found if clip.bucket is not None}.values())
@@ -171,7 +172,8 @@ def cut_into_spans(clips: Iterable[Clip], *, max_spans: int | None = None) -> li
 
 def pick_varied_spans(spans: Sequence[Span], maximum: int) -> list[Span]:
     """Return at most so many spans, in their order. Each caption gets a second one only when all have their first."""
-    seen, repeats = Counter[tuple[str, ...]](), list[int]()
+    seen = Counter[tuple[str, ...]]()
+    repeats = list[int]()
     for span in spans:
         repeats.append(seen[span.captions])
         seen[span.captions] += 1
@@ -185,7 +187,8 @@ def _frames_of(clip: Clip) -> int:
 
 
 def _check(place: Path, recipe: ModelRecipe, watcher: Watcher, *, noted: Sequence[Mapping[str, Any]]) -> list[Clip]:
-    family, video = make_family(FAMILY, weights=RANDOM_WEIGHTS), recipe.video
+    family = make_family(FAMILY, weights=RANDOM_WEIGHTS)
+    video = recipe.video
     family = replace(family, limits=replace(family.limits, max_side=max(video.width, video.height), max_pixels=video.width * video.height))
 
     def captioned(row: Row) -> Row:

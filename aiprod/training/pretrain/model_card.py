@@ -22,8 +22,11 @@ METADATA = {"license": "other", "pipeline_tag": "text-to-video", "tags": ["text-
 def make_model_card(run: ModelRun, quality: Quality, videos: Sequence[str]) -> str:
     """Return the model card as Markdown. `videos` are the paths of the sample videos, one for each of the recipe's prompts."""
     # `name` is a placeholder, which publishing replaces by the repository's name.
-    recipe, size, name = run.recipe, run.recipe.sized, PLACEHOLDER.decode()
-    backbone, spans = size.backbone, run.footage.trained
+    recipe = run.recipe
+    size = run.recipe.sized
+    name = PLACEHOLDER.decode()
+    backbone = size.backbone
+    spans = run.footage.trained
     # How many terms of the text encoder's filming vocabulary occur in the captions.
     terms = count_terms(caption for span in spans for caption in span.captions)
     # A text encoder from a local folder is not named, since that would reveal a path.

@@ -110,7 +110,8 @@ class PartObjectives:
         return VAEObjective(made, workspace, crops, varied=replace(crops, windows_a_span=FITTED_CROPS_PER_SPAN))
 
     def _phase(self, part: str, made: Any, workspace: Workspace) -> Trainable:
-        trained, rows = self._seen, self.recipe.parts[part].rows
+        trained = self._seen
+        rows = self.recipe.parts[part].rows
         full_fraction = self._size.full_fraction
         stores = self._encoded(workspace, HALF, [*trained, *self._unseen])
         full = self._subset(part=part, limit=self._size.full_spans)
@@ -190,7 +191,8 @@ class PartObjectives:
         )
 
     def _crops(self, part: str, crop: Crop, *, seed: int, half_fraction: float = 0.0) -> CropSource:
-        trained, rows = self.footage.trained, self.recipe.parts[part].rows
+        trained = self.footage.trained
+        rows = self.recipe.parts[part].rows
         first = random.Random(seed).randrange(len(trained))
         return CropSource(self.reader, trained, self.footage.held_out, crop, rows, half_fraction, first_span=first)
 

@@ -53,7 +53,8 @@ def phase_recipe(recipe: ModelRecipe, part: str) -> FlowRecipe:
     Each phase starts from the weights of the previous one. The last phase trains a LoRA, which is then merged into
     the denoiser.
     """
-    size, is_last = recipe.sized, part == "refinement"
+    size = recipe.sized
+    is_last = part == "refinement"
     return FlowRecipe(
         component="denoiser",
         model=size.backbone,

@@ -181,7 +181,9 @@ def _check_repeated(run: ModelRun, begun: ModelRecipe, wishes: Mapping[str, Any]
 
 def _check_seen(run: ModelRun, begun: ModelRecipe) -> None:
     """Raise InvalidRequestError for clips, captions and settings that no step which is left would learn from."""
-    recipe, rounds, rows = run.recipe, run.rounds, _rows_of(run.footage)
+    recipe = run.recipe
+    rounds = run.rounds
+    rows = _rows_of(run.footage)
     trained = {row["video"] for row in rows if row["reason"] is None and not row["is_held_out"]}
     unseen = unseen_clips(rows, run.folder, steps=_steps_taken(run.progress))
     readers = {"new": {*CAPTIONED_PARTS, "vae", "upsampler", "tiny_decoder", *run.named}, "changed": CAPTIONED_PARTS}
@@ -321,7 +323,8 @@ def _with_audio(recipe: ModelRecipe, footage: Footage, *, is_requested: bool) ->
 
 def _outdated(recipe: ModelRecipe, begun: ModelRecipe, progress: Progress, *, named: Sequence[str], anew: bool) -> list[str]:
     """Return the begun parts that must begin anew. Raises InvalidRequestError unless the command asks for that."""
-    started, folder = [part for part in PARTS if progress.has_begun(part)], progress.folder
+    started = [part for part in PARTS if progress.has_begun(part)]
+    folder = progress.folder
     if not started:
         return []
     for name in FIXED_FIELDS:
@@ -355,7 +358,8 @@ def _check_first_sigma(recipe: ModelRecipe, begun: ModelRecipe) -> None:
 
 def _check_estimator(part: str, *, then: str, now: str) -> None:
     if now != then:
-        field, way_out = ESTIMATORS[part], f"leave it out, or add --part {part} --anew"
+        field = ESTIMATORS[part]
+        way_out = f"leave it out, or add --part {part} --anew"
         raise InvalidRequestError(f"{part} learns from {field} {then}, and not {now}; {way_out}", field=field)
 
 

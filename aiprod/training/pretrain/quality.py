@@ -131,7 +131,8 @@ class Examiner:
 
 def measure_quality(run: ModelRun, reader: FrameReader, watcher: Watcher) -> Quality:
     """Measure the model, and write videos of held-out captions into the run's folder."""
-    recipe, folder = run.recipe, run.folder / SAMPLES
+    recipe = run.recipe
+    folder = run.folder / SAMPLES
     examiner = Examiner(run.output, device=torch.device(recipe.device), is_small=recipe.offloaded)
     spans = pick_varied_spans(run.footage.held_out, MAX_PAIRED_SPANS if recipe.i3d or recipe.alexnet else HELD_OUT_SPANS)
     for file in (file for kind in ("true", "decoded", "made") for file in (folder / kind).glob("*")):
@@ -140,7 +141,8 @@ def measure_quality(run: ModelRun, reader: FrameReader, watcher: Watcher) -> Qua
     found = list[list[Similarity]]()
     with watcher.counted("measuring", len(spans)) as watch:
         for number, span in enumerate(spans):
-            true, rate = reader.frames(span), span.video.frame_rate
+            true = reader.frames(span)
+            rate = span.video.frame_rate
             made = [examiner.reconstruct(true, frame_rate=rate), *examiner.enlarge(true, span.captions[0], frame_rate=rate)]
             found.append([measure_similarity(frames, true) for frames in made])
             for name, frames in (("true", true), ("decoded", made[0])):

@@ -181,7 +181,9 @@ def _gather_weights(run: ModelRun) -> None:
 
 
 def _train_round(run: ModelRun, left: Round, objectives: PartObjectives, watcher: Watcher, observer: Observer, bar: ProgressBar) -> None:
-    recipe, part, folder = run.recipe, left.part, left.folder
+    recipe = run.recipe
+    part = left.part
+    folder = left.folder
     title = PARTS[part].title
     began = reported = time.monotonic()
     objective = objectives.objective(left, Workspace(FAMILY, weights=run.progress.model, output=folder / WEIGHTS))

@@ -47,7 +47,8 @@ class SpanBatch:
 
     @property
     def video(self) -> VideoShape:
-        video, scale = self.spans[0].video, 1 if self.view == FULL else 2
+        video = self.spans[0].video
+        scale = 1 if self.view == FULL else 2
         return replace(video, height=video.height // scale, width=video.width // scale)
 
     @cached_property
@@ -93,7 +94,8 @@ class SpanPool:
     def __init__(self, view: str, spans: Sequence[Span], *, rows: int) -> None:
         self.view = view
         self._rows = rows
-        alike, by_length = Counter(span.captions for span in spans), defaultdict[int, list[Span]](list)
+        alike = Counter(span.captions for span in spans)
+        by_length = defaultdict[int, list[Span]](list)
         for span in spans:
             by_length[span.video.num_frames].append(span)
         self._buckets = [(own, list(accumulate(alike[span.captions] ** -0.5 for span in own))) for own in by_length.values()]

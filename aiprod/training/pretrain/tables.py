@@ -40,7 +40,8 @@ def parts_table(run: ModelRun) -> Table:
     """Return the settings and the validation loss of each finished part (network or training phase)."""
     rows: Table = [("part", "steps", "batch", "learning rate", "held-out loss")]
     for part in filter(run.progress.has_ended, run.recipe.trained_parts):
-        settings, result = run.recipe.parts[part], run.progress.result_of(part)
+        settings = run.recipe.parts[part]
+        result = run.progress.result_of(part)
         losses = " and ".join(f"{loss:.4g}" for loss in result.held_out.values()) or "no clip to measure"
         rows.append((PARTS[part].title, str(result.steps), str(settings.batch), f"{settings.learning_rate:g}", losses))
     return rows

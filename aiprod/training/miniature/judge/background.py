@@ -127,8 +127,10 @@ def _correlation(guess: tuple[str, tuple[float, float], str, float], fraction: T
     x = ((torch.arange(width) + 0.5 - width / 2) / height)[None, :]
     zoom = zoom[:, None, None]
     distance = PATTERN_DISTANCES[pattern](x / zoom - shift[0, :, None, None] - off_x, y / zoom - shift[1, :, None, None] - off_y) * zoom
-    predicted, seen = (0.5 - distance * height).clamp(0, 1)[behind], fraction[behind]
+    predicted = (0.5 - distance * height).clamp(0, 1)[behind]
+    seen = fraction[behind]
     if len(seen) < 16:
         return 0.0
-    predicted, seen = predicted - predicted.mean(), seen - seen.mean()
+    predicted = predicted - predicted.mean()
+    seen = seen - seen.mean()
     return ((predicted * seen).mean() / math.sqrt(predicted.square().mean() * seen.square().mean() + 1e-9)).item()

@@ -86,7 +86,8 @@ class _MotionFit:
 def _motion_candidates(num_frames: int, frame_rate: float) -> tuple[list[tuple[str, str]], Float[Tensor, "G T 4"]]:
     """Return all motions and speeds of the world, with their offsets (x, y, log scale, angle) over time."""
     t = torch.arange(num_frames) / frame_rate
-    names, offsets = list[tuple[str, str]](), list[Tensor]()
+    names = list[tuple[str, str]]()
+    offsets = list[Tensor]()
     for motion, move in MOTIONS.items():
         for speed in SPEEDS[:1] if motion == "stays still" else SPEEDS:
             for phase in torch.arange(_PHASES) / _PHASES if motion in ("bounces", "orbits") else (0.0,):
@@ -101,7 +102,8 @@ def _fit_motion(track: Track, *, shift: Tensor, zoom: Tensor, frame_rate: float)
     names, offsets = _motion_candidates(len(track.poses), frame_rate)
     seen = ~track.poses[:, 0].isnan()
     x, y, radius, angle = track.poses[seen].unbind(dim=1)
-    zoom, shift = zoom[seen], shift[:, seen]
+    zoom = zoom[seen]
+    shift = shift[:, seen]
     world = torch.stack([x / zoom - shift[0], y / zoom - shift[1], (radius / zoom).log(), angle], dim=-1)
     rest = world - offsets[:, seen]
     weight = (track.fraction[seen].square() / track.fraction[seen].square().sum())[:, None]  # poses of half-hidden things are uncertain
@@ -117,7 +119,9 @@ def _fit_motion(track: Track, *, shift: Tensor, zoom: Tensor, frame_rate: float)
     if symmetry == 0:
         cost = cost + torch.tensor([math.inf if motion == "spins" else 0.0 for motion, _ in names])
     best = int(cost.argmin())
-    path, scale, angle = (miss[best, 0] + miss[best, 1]).sqrt(), miss[best, 2].sqrt(), spread[best].sqrt()
+    path = (miss[best, 0] + miss[best, 1]).sqrt()
+    scale = miss[best, 2].sqrt()
+    angle = spread[best].sqrt()
     return _MotionFit(*names[best], offsets[best], origin[best], path.item(), scale.item(), angle.item(), cost[best].item())
 
 
@@ -174,7 +178,8 @@ def _track_defect(track: Track) -> str | None:
     if track.doubt > MAX_AMBIGUOUS_FRAMES:
         return f"a {track.shape} that is another shape in {track.doubt:.0%} of the frames"
     hidden = track.hidden.any(dim=2).any(dim=1)
-    plainly, partly = track.misfit[(track.fraction > 0.4) & ~hidden & (track.mass > 12)], track.misfit[(track.fraction > 0.5) & hidden]
+    plainly = track.misfit[(track.fraction > 0.4) & ~hidden & (track.mass > 12)]
+    partly = track.misfit[(track.fraction > 0.5) & hidden]
     if len(plainly) + len(partly) < 4:
         return "an object that is hardly ever seen"
     if (len(plainly) and plainly.quantile(0.9) > MAX_WRONG_PIXELS) or (len(partly) and partly.quantile(0.7) > MAX_WRONG_PIXELS_OCCLUDED):

@@ -85,7 +85,8 @@ def find_objects(pixels: Float[Tensor, "T H W 3"], background: BackgroundReading
     mixtures = [_mixture(pixels, base, colour) for _, colour, _ in colours]
     nothing = torch.zeros_like(away)
     if len(colours) < 2:
-        alphas, unexplained = [fraction for fraction, _ in mixtures], mixtures[0][1] if mixtures else away
+        alphas = [fraction for fraction, _ in mixtures]
+        unexplained = mixtures[0][1] if mixtures else away
     else:
         (first, first_rest), (second, second_rest) = mixtures
         between, between_rest = _mixture(pixels, colours[1][1], colours[0][1])

@@ -66,7 +66,8 @@ def draw_shape(shape: str, poses: Float[Tensor, "N 4"], *, height: int, width: i
     grid_x, grid_y = _grid(height, width)
     x, y, radius, angle = (value[:, None, None] for value in poses.unbind(dim=1))
     cos, sin = torch.cos(angle), torch.sin(angle)
-    u, v = ((grid_x - x) * cos + (grid_y - y) * sin) / radius, ((grid_y - y) * cos - (grid_x - x) * sin) / radius
+    u = ((grid_x - x) * cos + (grid_y - y) * sin) / radius
+    v = ((grid_y - y) * cos - (grid_x - x) * sin) / radius
     sharp = (0.5 - SHAPE_DISTANCES[shape](u, v) * radius * height / EDGE_WIDTH).clamp(0, 1)
     if blur <= BLUR_SIGMAS[0]:
         return sharp
@@ -228,7 +229,8 @@ def _track(mask: ObjectMask, blob: Tensor, match: ShapeMatch, hidden: Bool[Tenso
     whole = ~cut & ~hidden.any(dim=2).any(dim=1) & (mass > 8)
     voters = whole & (mass > 25)
     view = View(blob, (~hidden).float(), match.blur)
-    poses, doubt = torch.full((len(blob), 4), math.nan), 0.0
+    poses = torch.full((len(blob), 4), math.nan)
+    doubt = 0.0
     if voters.sum() >= 2:
         index = int((match.distances * mass[:, None])[voters].mean(dim=0).argmin())
         shape = SHAPES[index]
@@ -256,7 +258,8 @@ def _guess_shape(view: View) -> tuple[str, Float[Tensor, "N 4"]]:
     grid_x, grid_y = _grid(height, width)
     starts = []
     for seen in view.alpha > 0.5:
-        xs, ys = grid_x.expand(height, width)[seen], grid_y.expand(height, width)[seen]
+        xs = grid_x.expand(height, width)[seen]
+        ys = grid_y.expand(height, width)[seen]
         if not len(xs):
             xs, ys = torch.zeros(1), torch.zeros(1)
         size = max((xs.max() - xs.min()).item(), (ys.max() - ys.min()).item(), 4 / height)

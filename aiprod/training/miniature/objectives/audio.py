@@ -98,7 +98,8 @@ def random_audio(rng: random.Random, *, seconds: float, rate: int, hits: Sequenc
     noise = torch.randn(2, len(t), generator=torch.Generator().manual_seed(rng.getrandbits(62)))
     audio = noise * 10 ** rng.uniform(-5, -1.5)
     for time in [rng.uniform(0, seconds) for _ in range(rng.randint(0, 5))] if hits is None else hits:
-        since, decay = t - time, 10 ** rng.uniform(-2.3, -0.8)
+        since = t - time
+        decay = 10 ** rng.uniform(-2.3, -0.8)
         ring = torch.cos(2 * math.pi * 10 ** rng.uniform(1.9, 3.6) * since) if rng.random() < 0.6 else noise[0] / 2
         audio = audio + _side(rng) * 10 ** rng.uniform(-1.5, -0.1) * ring * torch.exp(-since.clamp(min=0) / decay) * (since >= 0)
     for _ in range(rng.randint(0, 2) if hits is None else 0):

@@ -61,7 +61,8 @@ class CrossAttentionProbe:
     @torch.no_grad()
     def read(self, embeds: Float[Tensor, "B S E"], mask: Bool[Tensor, "B S"], *, queries: int) -> Float[Tensor, "B L A"]:
         """Return each layer's output for a fixed sample of `queries` queries."""
-        text, picked = self._backbone.text(embeds), random.Random(0).sample(range(len(self._queries[0])), queries)
+        text = self._backbone.text(embeds)
+        picked = random.Random(0).sample(range(len(self._queries[0])), queries)
         pairs = zip(self._layers, self._queries, strict=True)
         return torch.stack([layer(recorded[picked].expand(len(text), -1, -1), text, mask).flatten(1) for layer, recorded in pairs], dim=1)
 

@@ -67,7 +67,8 @@ class ResamplerRecipe(_PairRecipe):
 
     @model_validator(mode="after")
     def _leads_from_low_to_high(self) -> Self:
-        made, asked = self.model.size_of(*self.low.grid(self.model)), self.high.grid(self.model)
+        made = self.model.size_of(*self.low.grid(self.model))
+        asked = self.high.grid(self.model)
         if made != asked:
             raise ValueError(f"model turns the latents of low into (frames, height, width) {made}, but high has {asked}; change high")
         if (self.low.num_frames - 1) / self.low.frame_rate != (self.high.num_frames - 1) / self.high.frame_rate:

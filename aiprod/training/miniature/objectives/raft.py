@@ -68,7 +68,8 @@ class RAFTObjective(Objective[RAFTRecipe, RAFT]):
 
     def loss(self, step: int) -> dict[str, Tensor]:
         """Return the L1 error of the flow. Objects are a small part of a frame, so they get as much weight as the background."""
-        rng, recipe = self.rng(step), self.recipe
+        rng = self.rng(step)
+        recipe = self.recipe
         self.model.train()
         scenes = scenes_from_seeds(draw_seeds(rng, recipe.batch), mix=recipe.mix)
         rate = rng.choice(recipe.frame_rates)
@@ -81,10 +82,12 @@ class RAFTObjective(Objective[RAFTRecipe, RAFT]):
         frames = frames + noise * torch.randn(frames.shape, generator=torch.Generator().manual_seed(rng.getrandbits(62)))
         true = torch.cat([*clip.flow, *(each.flow for each in layered)]).to(self.device)
         things, ground = (part.to(self.device) for part in visible_motion(scenes, clip))
-        total, figures = torch.zeros((), device=self.device), dict[str, Tensor]()
+        total = torch.zeros((), device=self.device)
+        figures = dict[str, Tensor]()
         for flow in self._estimates(frames.to(self.device)):
             distance = F.l1_loss(flow.float(), true, reduction="none").sum(dim=1)
-            of_scenes, of_layers = distance[: len(things)], distance[len(things) :]
+            of_scenes = distance[: len(things)]
+            of_layers = distance[len(things) :]
             figures["error"] = _mean(of_scenes, things)
             total = recipe.decay * total + figures["error"] + _mean(of_scenes, ground)
             if recipe.layers is not None:
@@ -111,7 +114,8 @@ class RAFTObjective(Objective[RAFTRecipe, RAFT]):
             rng = Random(FIRST_HELD_OUT_SEED)
             world = LayeredWorld(rng, textures=HELD_OUT_CLIPS, top_speed=layers.top_speed)
             clips = [world.render(rng, num_frames=2, size=self.recipe.size) for _ in range(HELD_OUT_CLIPS)]
-            frames, flow = torch.stack([each.frames for each in clips]), torch.cat([each.flow for each in clips])
+            frames = torch.stack([each.frames for each in clips])
+            flow = torch.cat([each.flow for each in clips])
             figures["held_out_layers_error"] = self._errors(frames, flow).mean()
         return figures
 

@@ -69,7 +69,9 @@ class RewardObjective(Objective[RewardRecipe, RewardHead]):
         x, cover, faults = self._batch(step)
         seen = self.model(x)
         errors = F.smooth_l1_loss(seen.faults.float(), ((faults + MIN_DEFECT) / USUAL_DEFECT).log(), reduction="none", beta=0.3)
-        outline, others, covered = errors[:, 0].mean(), errors[:, 1:].mean(), F.mse_loss(seen.cover.float(), cover)
+        outline = errors[:, 0].mean()
+        others = errors[:, 1:].mean()
+        covered = F.mse_loss(seen.cover.float(), cover)
         return {"loss": outline + 2 * others + COVER_WEIGHT * covered, "outline": outline, "others": others, "cover": covered}
 
     def _batch(self, step: int) -> tuple[Tensor, Tensor, Tensor]:
@@ -91,10 +93,8 @@ class RewardObjective(Objective[RewardRecipe, RewardHead]):
     def held_out(self) -> dict[str, Tensor]:
         """Return the fraction of attributes that is right in any validation draft of a prompt, in the chosen one, and in the best."""
         weight, _ = fit_verdict(_statistics(self.model, self.drafts), self.drafts.right, ridge=self.recipe.ridge)
-        scores, right = (
-            (_statistics(self.model, self.validation) @ weight).view(-1, DRAFTS_PER_PROMPT),
-            self.validation.right.view(-1, DRAFTS_PER_PROMPT),
-        )
+        scores = (_statistics(self.model, self.validation) @ weight).view(-1, DRAFTS_PER_PROMPT)
+        right = self.validation.right.view(-1, DRAFTS_PER_PROMPT)
         return {"any": right.mean(), "chosen": right.gather(1, scores.argmax(dim=1, keepdim=True)).mean(), "best": right.amax(dim=1).mean()}
 
     def finish(self) -> None:
@@ -115,9 +115,11 @@ def _statistics(model: RewardHead, drafts: "LabelledDrafts") -> Float[Tensor, "N
 
 def fit_verdict(statistics: Float[Tensor, "N S"], right: Float[Tensor, " N"], *, ridge: float) -> tuple[Tensor, Tensor]:
     """Return weight and bias of a logistic regression, by Newton's method."""
-    mean, deviation = statistics.mean(dim=0), statistics.std(dim=0, correction=0).clamp(min=1e-3)
+    mean = statistics.mean(dim=0)
+    deviation = statistics.std(dim=0, correction=0).clamp(min=1e-3)
     x = F.pad((statistics - mean) / deviation, (0, 1), value=1.0)
-    fitted, penalty = x.new_zeros(STATISTICS + 1), ridge * len(x) * torch.eye(STATISTICS + 1, dtype=x.dtype)
+    fitted = x.new_zeros(STATISTICS + 1)
+    penalty = ridge * len(x) * torch.eye(STATISTICS + 1, dtype=x.dtype)
     for _ in range(20):
         p = (x @ fitted).sigmoid()
         fitted -= torch.linalg.solve(x.T * (p * (1 - p)) @ x + penalty, x.T @ (p - right) + penalty @ fitted)

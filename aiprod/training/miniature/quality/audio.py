@@ -31,7 +31,8 @@ BounceAndClickTimes = tuple[Sequence[float], Sequence[float]]  # times in second
 
 def audio_reconstruction(examiner: Examiner, *, count: int) -> Figures:
     """Encode and decode the audio of held-out scenes, and return the SSIM between the original and the decoded log-mel spectrograms."""
-    vae, scenes = cast(AudioVAE, examiner.family.load("audio_vae")), held_out_scenes(count, mix=SceneMix(motions=AUDIBLE_MOTIONS))
+    vae = cast(AudioVAE, examiner.family.load("audio_vae"))
+    scenes = held_out_scenes(count, mix=SceneMix(motions=AUDIBLE_MOTIONS))
     spectrograms = vae.spectrogram(render_waveforms(scenes, seconds=SECONDS, rate=vae.config.sample_rate))
     with torch.inference_mode():
         again = vae.decode(vae.encode(spectrograms))
@@ -45,7 +46,8 @@ def audio_sync(examiner: Examiner, *, count: int) -> Figures:
     This is done for `count` videos whose audio is generated too, and for half as many videos that are generated from
     given audio.
     """
-    generated, given = list[BounceAndClickTimes](), list[BounceAndClickTimes]()
+    generated = list[BounceAndClickTimes]()
+    given = list[BounceAndClickTimes]()
     for index, scene in enumerate(held_out_scenes(count, mix=SceneMix(motions=("bounces",)))):
         record = {"prompt": held_out_caption(scene, index).text, "seed": index}
         video = examiner.make(record)

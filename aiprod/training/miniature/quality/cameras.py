@@ -24,7 +24,8 @@ PIPELINES = ("ti2vid_two_stages", "distilled")
 
 def measure_cameras(examiner: Examiner, *, count: int) -> tuple[Figures, list[JudgedVideo]]:
     """Make `count` videos with each pipeline, cycling through the camera moves. Return each pipeline's metrics, and all videos."""
-    figures, shown = Figures(), list[JudgedVideo]()
+    figures = Figures()
+    shown = list[JudgedVideo]()
     for pipeline in PIPELINES:
         clips, samples = list[Figures](), list[JudgedVideo]()
         for index, scene in enumerate(held_out_scenes(count, mix=SceneMix(patterns=1.0))):

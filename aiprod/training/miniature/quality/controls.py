@@ -77,9 +77,11 @@ def measure_paths(examiner: Examiner, *, count: int) -> Figures:
 
 def measure_controls(examiner: Examiner, *, count: int) -> tuple[Figures, list[JudgedVideo]]:
     """Measure the controls of ROWS. Each is compared with a baseline: the video without the control, or for `detail` its input."""
-    figures, samples = Figures(), list[JudgedVideo]()
+    figures = Figures()
+    samples = list[JudgedVideo]()
     for row, (control, mix) in ROWS.items():
-        compare, clips = COMPARISONS[control], list[Figures]()
+        compare = COMPARISONS[control]
+        clips = list[Figures]()
         for index, prompted, truth in _contradicting_scenes(count, mix):
             sample = examiner.ask(prompted, index, control=control, **_reference_fields(examiner, control, truth))
             baseline = (
@@ -134,7 +136,8 @@ def _is_posed(frames: UInt8[Tensor, "T H W 3"], truth: Clip) -> bool:
     masks = _find_things(frames)
     if not masks:
         return False
-    track, height = track_objects(masks)[0], frames.shape[1]
+    track = track_objects(masks)[0]
+    height = frames.shape[1]
     if track.shape != track_objects(_find_things(truth.frames[0]))[0].shape:  # a blur of all angles reads as a ball
         return False
     true = (truth.positions[0, :, 0] - height / 2) / height
@@ -149,7 +152,8 @@ def _overlap(frames: UInt8[Tensor, "T H W 3"], truth: Clip) -> float:
     masks = _find_things(frames)
     if not masks:
         return 0.0
-    ours, true = masks[0].alpha > 0.5, downscale_frames(truth.masks[0, :, 0, ..., None].expand(-1, -1, -1, 3))[..., 0] > 0.5
+    ours = masks[0].alpha > 0.5
+    true = downscale_frames(truth.masks[0, :, 0, ..., None].expand(-1, -1, -1, 3))[..., 0] > 0.5
     return ((ours & true).sum() / (ours | true).sum()).item()
 
 

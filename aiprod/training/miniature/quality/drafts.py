@@ -82,7 +82,8 @@ def measure_choices(examiner: Examiner, *, count: int) -> Figures:
 @torch.inference_mode()
 def measure_distances(examiner: Examiner, *, count: int) -> Figures:
     """Return how far videos are from the true clips of their scenes, on the reward model's features. True clips give the scale."""
-    head, video = cast(RewardHead, examiner.family.load("reward")), examiner.family.video
+    head = cast(RewardHead, examiner.family.load("reward"))
+    video = examiner.family.video
     rendered = [render_clips([scene], num_frames=video.num_frames, size=video.height)[0] for scene in held_out_scenes(2 * count)]
     sets = {
         "the true clips as mp4": [decode_video(encode_mp4(Frames(clip[None], FRAME_RATE))) for clip in rendered[:count]],
@@ -90,7 +91,8 @@ def measure_distances(examiner: Examiner, *, count: int) -> Figures:
         "made from one draft": [trial.outcomes[1].sample.frames for trial in _trials(examiner, count)],
         f"made from the best of {DRAFTS}": [trial.outcomes[DRAFTS].sample.frames for trial in _trials(examiner, count)],
     }
-    truth, figures = [head.read(clip).features for clip in rendered[:count]], Figures()
+    truth = [head.read(clip).features for clip in rendered[:count]]
+    figures = Figures()
     for name, clips in sets.items():
         frechet, perceptual = reward_distances([(true, head.read(clip).features) for true, clip in zip(truth, clips, strict=True)])
         figures[name] = {"clips": count, "frechet": round(frechet, 4), "perceptual": round(perceptual, 4)}
@@ -104,13 +106,17 @@ def _trials(examiner: Examiner, count: int) -> list[Trial]:
 
 @torch.inference_mode()
 def _trial(examiner: Examiner, caption: Caption, *, seed: int) -> Trial:
-    outcomes, calls, results, spent = dict[int, Outcome](), dict[str, Any](), dict[str, Any](), dict[str, float]()
+    outcomes = dict[int, Outcome]()
+    calls = dict[str, Any]()
+    results = dict[str, Any]()
+    spent = dict[str, float]()
     for count in (1, DRAFTS):
         record = {"prompt": caption.text, "seed": seed, "num_inference_steps": STEPS, "best_of": count}
         seconds = defaultdict[str, float](float)
         for step in parse_request(record, family=examiner.family).plan(examiner.family).steps:
             if count == 1 or step.name not in ("prompt", "draft"):  # these two are the same in both plans
-                stage, start = examiner.stages[step.stage_id], time.process_time()
+                stage = examiner.stages[step.stage_id]
+                start = time.process_time()
                 calls[step.name], results[step.name] = step.call, stage.run(fill(step.call, results), NoProgress())
                 spent[step.name] = time.process_time() - start
             seconds[step.stage_id] += spent[step.name]

@@ -111,7 +111,8 @@ def judge_clip(frames: UInt8[Tensor, "T H W 3"], caption: Caption) -> JudgedVide
 
 def summarize(samples: Sequence[JudgedVideo]) -> Figures:
     """Summarize samples: the fraction of attributes that were right or legible, each and in all, and of clips without any mistake."""
-    right, legible = [sample.right for sample in samples], [sample.legible for sample in samples]
+    right = [sample.right for sample in samples]
+    legible = [sample.legible for sample in samples]
     return {
         "clips": len(samples),
         "attributes_right": _fraction(seen for clip in right for seen in clip.values()),
@@ -164,7 +165,8 @@ def generate_held_out(examiner: Examiner, *, count: int, mix: SceneMix = SceneMi
 
 def measure_refinement(examiner: Examiner, *, count: int) -> Figures:
     """Compare a clip rendered at half size, upsampled and refined, with the true full-size render; and so its bicubic enlargement."""
-    vae, clips = examiner.vae, list[Figures]()
+    vae = examiner.vae
+    clips = list[Figures]()
     for index, scene in enumerate(held_out_scenes(count)):
         truth, half = (to_unit(render_clips([scene], num_frames=NUM_FRAMES, size=size)) for size in (SIZE, SIZE // 2))
         with torch.inference_mode():

@@ -110,7 +110,8 @@ def _flow_error(examiner: Examiner, *, mix: SceneMix, count: int) -> Figures:
 def measure_chained(examiner: Examiner, *, count: int) -> tuple[Figures, list[JudgedVideo]]:
     """Make videos of three chunks: is the change between frames at the joins like that elsewhere in the video?"""
     family = examiner.family
-    window, overlap = family.chaining.window, family.grid.frames_in(family.chaining.overlap)
+    window = family.chaining.window
+    overlap = family.grid.frames_in(family.chaining.overlap)
     joins = [window - 1, 2 * window - overlap - 1]  # the steps from one chunk to the next
     clips, samples = list[Figures](), list[JudgedVideo]()
     for index, scene in enumerate(held_out_scenes(count, mix=SceneMix(motions=LONG_MOTIONS))):
@@ -143,7 +144,9 @@ def measure_upsamplers(examiner: Examiner, *, count: int) -> Figures:
 
 @torch.inference_mode()
 def _upsampled(examiner: Examiner, name: str, *, count: int) -> Figures:
-    vae, network, clips = examiner.vae, examiner.family.load(name), list[Figures]()
+    vae = examiner.vae
+    network = examiner.family.load(name)
+    clips = list[Figures]()
     for scene in held_out_scenes(count):
         shapes = UPSAMPLERS[name]
         given, truth = (to_unit(render_clips([scene], num_frames=frames, size=size, frame_rate=rate)) for size, frames, rate in shapes)

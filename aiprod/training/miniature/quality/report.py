@@ -108,7 +108,9 @@ def digest_of_weights() -> str:
 
 def write_report(names: Iterable[str], *, count: int, folder: Path) -> None:
     """Take these measures again, keep the others of the same weights, and write the figures and the page of contact sheets."""
-    images, record, weights = folder / "quality", folder / "quality.json", digest_of_weights()
+    images = folder / "quality"
+    record = folder / "quality.json"
+    weights = digest_of_weights()
     images.mkdir(parents=True, exist_ok=True)
     figures: Figures = json.loads(record.read_text()) if record.is_file() else {}
     if figures.get("weights") != weights:

@@ -69,7 +69,8 @@ class Drafts:
     """Samples and judges the drafts of `count` held-out prompts, each with one object on a plain background."""
 
     def __init__(self, examiner: Examiner, *, count: int, language: str = "en") -> None:
-        self.count, self.guidance = count, examiner.family.sampling.guidance
+        self.count = count
+        self.guidance = examiner.family.sampling.guidance
         # Many more steps than usual, with a second-order sampler, stand for the exact solution.
         self.reference = Setup(self.guidance, REFERENCE_STEPS, REFERENCE_SAMPLER)
         self._scenes = held_out_scenes(count)
@@ -125,7 +126,8 @@ def saturation(frames: UInt8[Tensor, "N F Y X 3"]) -> float:
 
 def sampler_table(examiner: Examiner, *, count: int) -> Figures:
     """Compare the deterministic samplers at the numbers of steps whose network calls are closest to each budget."""
-    drafts, rows = Drafts(examiner, count=count), dict[str, Figures]()
+    drafts = Drafts(examiner, count=count)
+    rows = dict[str, Figures]()
     for name in (name for name in EVALUATIONS_PER_STEP if name not in STOCHASTIC_SAMPLERS):
         setups = [Setup(drafts.guidance, steps, name) for steps in range(1, REFERENCE_STEPS + 1)]
         chosen = [min(setups, key=lambda setup, budget=budget: abs(drafts.network_calls(setup) - budget)) for budget in CALL_BUDGETS]

@@ -29,10 +29,12 @@ AMBIENCES: dict[str, tuple[float, float]] = {
 
 def bounces_in(scene: Scene, *, num_frames: int, frame_rate: float) -> list[tuple[float, float]]:
     """Return each bounce in a clip as (time in seconds, horizontal position from -1 at the left to 1 at the right)."""
-    duration, found = num_frames / frame_rate, list[tuple[float, float]]()
+    duration = num_frames / frame_rate
+    found = list[tuple[float, float]]()
     for thing in scene.things:
         if thing.motion == "bounces":
-            period, first = BOUNCE_PERIOD[thing.speed], math.ceil(thing.phase - 0.5)
+            period = BOUNCE_PERIOD[thing.speed]
+            first = math.ceil(thing.phase - 0.5)
             # The object touches the floor at the times period * (n + 1/2 - phase); see `scenes._bounce`.
             times = (period * (n + 0.5 - thing.phase) for n in range(first, first + math.ceil(duration / period) + 1))
             found += [(time, 2 * thing.start[0]) for time in times if time < duration]

@@ -116,7 +116,8 @@ class _Writer:
         return _Phrase("", ()) if word.optional else None
 
     def _sequence(self, nodes: "tuple[str | Ref | Template, ...]", form: str, suffix: str) -> _Phrase | None:
-        text, slots = "", ()
+        text = ""
+        slots = ()
         for node in nodes:
             if isinstance(node, str):
                 text += node

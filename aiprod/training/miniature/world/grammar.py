@@ -239,7 +239,8 @@ class _Check:
     """Checks every phrasing: each word must have all forms that are used, and every fact must be stated."""
 
     def __init__(self, lexicon: Lexicon, fail: Callable[[str, str], ValueError]) -> None:
-        self.lexicon, self.fail = lexicon, fail
+        self.lexicon = lexicon
+        self.fail = fail
         nouns = [word for (slot, _), word in lexicon.words.items() if slot == "shape"]
         self.classes = sorted({class_of(word) for noun in nouns for word in (noun.words if isinstance(noun, OneOf) else (noun,))})
         self.known: dict[tuple[str, str, str], frozenset[str] | None] = {}

@@ -60,7 +60,8 @@ class LayeredWorld:
         """Render a background and up to `MAX_FOREGROUND_LAYERS` layers in front of it, `size` pixels square."""
         along = torch.arange(size) - (size - 1) / 2
         pixels = torch.stack(torch.meshgrid(along, along, indexing="xy"), dim=-1)
-        frames, flow = torch.zeros(num_frames, 3, size, size), torch.zeros(num_frames - 1, 2, size, size)
+        frames = torch.zeros(num_frames, 3, size, size)
+        flow = torch.zeros(num_frames - 1, 2, size, size)
         light = _log_uniform(rng, 0.6, 1.2)
         for layer in range(1 + rng.randint(0, MAX_FOREGROUND_LAYERS)):
             is_still = layer == 0 and rng.random() < STILL_BACKGROUND_FRACTION
@@ -81,7 +82,8 @@ class LayeredWorld:
 
 def _draw_motion(rng: Random, *, size: int, top_speed: float) -> _Motion:
     """Draw a random motion. Most motion is slow, as in videos. Fast layers also turn, grow and bend more."""
-    speed, direction = top_speed * rng.random() ** 2.2, rng.uniform(0, math.tau)
+    speed = top_speed * rng.random() ** 2.2
+    direction = rng.uniform(0, math.tau)
     change = min(speed, 6) * rng.random()
     grows, rotation = (rng.gauss(0, 0.012 * change) for _ in range(2))
     return _Motion(

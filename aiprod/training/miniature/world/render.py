@@ -33,9 +33,12 @@ def _star(x: Tensor, y: Tensor) -> Tensor:
     sector = 2 * math.pi / 5
     angle = torch.remainder(torch.atan2(y, x) + math.pi / 2 + sector / 2, sector) - sector / 2
     r = torch.hypot(x, y)
-    px, py = r * torch.cos(angle), r * torch.sin(angle).abs()
-    notch_x, notch_y = 0.45 * math.cos(sector / 2), 0.45 * math.sin(sector / 2)
-    edge_x, edge_y = notch_x - 1.0, notch_y
+    px = r * torch.cos(angle)
+    py = r * torch.sin(angle).abs()
+    notch_x = 0.45 * math.cos(sector / 2)
+    notch_y = 0.45 * math.sin(sector / 2)
+    edge_x = notch_x - 1.0
+    edge_y = notch_y
     return ((px - 1.0) * -edge_y + py * edge_x) / -math.hypot(edge_x, edge_y)
 
 
@@ -66,7 +69,8 @@ def _sawtooth(x: Tensor) -> Tensor:
 
 def _checkerboard(x: Tensor, y: Tensor) -> Tensor:
     half = PATTERN_PERIOD / 2
-    across, down = _sawtooth(x).abs() - half / 2, _sawtooth(y).abs() - half / 2
+    across = _sawtooth(x).abs() - half / 2
+    down = _sawtooth(y).abs() - half / 2
     return torch.where((across > 0) == (down > 0), 1, -1) * torch.minimum(across.abs(), down.abs())
 
 
@@ -112,7 +116,8 @@ class _Tracks:
 def _tracks(scenes: Sequence[Scene], *, t: Float[Tensor, " T"]) -> _Tracks:
     slots = max(len(scene.things) for scene in scenes)
     rates = torch.tensor([CAMERAS[scene.camera] for scene in scenes])
-    shift, zoom = rates[:, :2, None] * t, torch.exp(rates[:, 2:3] * t)
+    shift = rates[:, :2, None] * t
+    zoom = torch.exp(rates[:, 2:3] * t)
     nowhere = torch.zeros(4, len(t))
     poses = torch.stack([torch.stack([_pose(s.things[o], t) if o < len(s.things) else nowhere for o in range(slots)]) for s in scenes])
     x, y, radius, angle = poses.unbind(dim=2)
@@ -139,7 +144,8 @@ def _paint_background(scenes: Sequence[Scene], tracks: _Tracks, *, height: int, 
     layers = []
     for b, scene in enumerate(scenes):
         zoom = tracks.zoom[b, :, None, None]
-        world_x, world_y = x / zoom - tracks.shift[b, 0, :, None, None], y / zoom - tracks.shift[b, 1, :, None, None]
+        world_x = x / zoom - tracks.shift[b, 0, :, None, None]
+        world_y = y / zoom - tracks.shift[b, 1, :, None, None]
         distance = PATTERN_DISTANCES[scene.pattern](world_x, world_y) * zoom
         dark = torch.tensor(BACKGROUNDS[scene.background], dtype=torch.float32)
         light = lighter(dark)
@@ -208,8 +214,10 @@ def _paint(scenes: Sequence[Scene], tracks: _Tracks, *, height: int, width: int)
 
 def _to_object(tracks: _Tracks, b: int, o: int, x: Tensor, y: Tensor) -> tuple[Tensor, Tensor]:
     """Transform screen coordinates to those of the unrotated object with radius 1, over time."""
-    dx, dy = x - tracks.x[b, o, :, None, None], y - tracks.y[b, o, :, None, None]
-    cos, sin = torch.cos(tracks.angle[b, o])[:, None, None], torch.sin(tracks.angle[b, o])[:, None, None]
+    dx = x - tracks.x[b, o, :, None, None]
+    dy = y - tracks.y[b, o, :, None, None]
+    cos = torch.cos(tracks.angle[b, o])[:, None, None]
+    sin = torch.sin(tracks.angle[b, o])[:, None, None]
     radius = tracks.radius[b, o, :, None, None]
     return (dx * cos + dy * sin) / radius, (dy * cos - dx * sin) / radius
 
@@ -217,8 +225,10 @@ def _to_object(tracks: _Tracks, b: int, o: int, x: Tensor, y: Tensor) -> tuple[T
 def _flow(tracks: _Tracks, masks: Tensor, *, height: int, width: int) -> Float[Tensor, "B T-1 2 H W"]:
     """Return the exact motion of every pixel: the camera's for the background, rotation, scale and path for objects."""
     x, y = _screen(height, width)
-    zoom, shift = tracks.zoom[:, :, None, None], tracks.shift[..., None, None]
-    world_x, world_y = x / zoom - shift[:, 0], y / zoom - shift[:, 1]
+    zoom = tracks.zoom[:, :, None, None]
+    shift = tracks.shift[..., None, None]
+    world_x = x / zoom - shift[:, 0]
+    world_y = y / zoom - shift[:, 1]
     to_x = (world_x[:, :-1] + shift[:, 0, 1:]) * zoom[:, 1:]
     to_y = (world_y[:, :-1] + shift[:, 1, 1:]) * zoom[:, 1:]
     flow = torch.stack([to_x - x, to_y - y], dim=2)
@@ -226,7 +236,8 @@ def _flow(tracks: _Tracks, masks: Tensor, *, height: int, width: int) -> Float[T
         for b in range(len(flow)):
             u, v = _to_object(tracks, b, o, x, y)
             u, v = u[:-1], v[:-1]
-            angle, radius = tracks.angle[b, o, 1:, None, None], tracks.radius[b, o, 1:, None, None]
+            angle = tracks.angle[b, o, 1:, None, None]
+            radius = tracks.radius[b, o, 1:, None, None]
             moved_x = (u * torch.cos(angle) - v * torch.sin(angle)) * radius + tracks.x[b, o, 1:, None, None]
             moved_y = (u * torch.sin(angle) + v * torch.cos(angle)) * radius + tracks.y[b, o, 1:, None, None]
             flow[b] = torch.where(masks[b, :-1, o, None], torch.stack([moved_x - x, moved_y - y], dim=1), flow[b])

@@ -175,7 +175,8 @@ def _sample_start(rng: random.Random, *, thing: SceneObject) -> tuple[float, flo
         return (rng.uniform(-reach, reach), reach)
 
     def within(offset: Tensor) -> float:
-        low, high = -reach - offset.min().item(), reach - offset.max().item()
+        low = -reach - offset.min().item()
+        high = reach - offset.max().item()
         return rng.uniform(low, high) if low < high else (low + high) / 2
 
     return (within(track.x), within(track.y))
@@ -189,7 +190,8 @@ def _sample_pair(rng: random.Random, *, mix: SceneMix) -> tuple[tuple[SceneObjec
     while second.colour == first.colour:
         second = replace(_sample_thing(rng, mix=mix, motions=calm), size="small")
     relation = rng.choice(RELATIONS)
-    gap, drift = rng.uniform(0.22, 0.27), rng.uniform(-0.12, 0.12)
+    gap = rng.uniform(0.22, 0.27)
+    drift = rng.uniform(-0.12, 0.12)
     if relation == "in front of":
         # The nearer object covers a part of the farther one. It comes last in the scene, but first in a caption.
         far = replace(second, start=(drift, rng.uniform(-0.12, 0.12)), size="big")

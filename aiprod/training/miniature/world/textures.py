@@ -42,14 +42,16 @@ def _draw_shape(draw: ImageDraw.ImageDraw, rng: Random, *, x: float, y: float, r
         draw.polygon([(x + far * math.cos(angle), y + far * math.sin(angle)) for far, angle in corners], fill=fill)
     else:
         angle = rng.uniform(0, math.tau)
-        right, down = 2 * radius * math.cos(angle), 2 * radius * math.sin(angle)
+        right = 2 * radius * math.cos(angle)
+        down = 2 * radius * math.sin(angle)
         draw.line((x - right, y - down, x + right, y + down), fill=fill, width=max(round(radius * rng.uniform(0.05, 0.4)), 1))
 
 
 def _leaves(rng: Random) -> Texture:
     """Draw shapes of all sizes that cover each other: the dead leaves model of natural images (Lee, Mumford & Huang 2001)."""
     canvas = Image.new("RGB", (2 * SIDE, 2 * SIDE), (128, 128, 128))  # halved afterwards, which antialiases
-    draw, smallest = ImageDraw.Draw(canvas), rng.choice((3, 4, 6, 10, 16))
+    draw = ImageDraw.Draw(canvas)
+    smallest = rng.choice((3, 4, 6, 10, 16))
     # Radii follow a power law from `smallest` up. The smaller the shapes, the more are needed to cover the canvas.
     for _ in range(round(rng.uniform(8000, 25000) / smallest**1.6)):
         radius = min(smallest / (1 - rng.random()) ** 0.55, SIDE / 2)
@@ -72,7 +74,8 @@ def _patches(rng: Random) -> Texture:
 
 def _tiles(rng: Random) -> Texture:
     """Uneven stripes or a grid, as of fences and walls, in which the nearest match may be the wrong one."""
-    positions, bent = torch.arange(SIDE), _noise(rng, slope=2.5) * rng.uniform(0, 2)
+    positions = torch.arange(SIDE)
+    bent = _noise(rng, slope=2.5) * rng.uniform(0, 2)
     rows, columns = ((at * math.tau / rng.uniform(6, 40) + bent).sin().mul(3).tanh() for at in (positions[:, None], positions))
     return _standardized(rows + rng.choice((0, 1)) * columns + 0.5 * _leaves(rng))
 
