@@ -175,7 +175,9 @@ class Alphas:
         """Return alpha / rank, or 1 for a layer without alpha. `names` are the file's for the layer, and others that it has."""
         matching = (alpha for pattern, alpha in self.patterns.items() if any(map(pattern.fullmatch, names)))
         alpha = self.own[names[0]] if names[0] in self.own else next(matching, self.common)
-        return 1.0 if alpha is None else alpha / (rank**0.5 if self.rank_stabilized else rank)
+        if alpha is None:
+            return 1.0
+        return alpha / (rank**0.5 if self.rank_stabilized else rank)
 
 
 def read_alphas(file: TensorFile) -> Alphas:

@@ -29,7 +29,7 @@ class LayerHooks:
             layer.register_forward_pre_hook(self._merge)
         layer.register_forward_hook(self._add, prepend=True)
 
-    def _merge(self, layer: Any, given: tuple[Tensor, ...]) -> None:
+    def _merge(self, layer: Any, inputs: tuple[Tensor, ...]) -> None:
         """Shadow the weight with a merged copy, where that is cheaper.
 
         The parameter is not replaced, since offloading tracks it by identity.
@@ -39,7 +39,7 @@ class LayerHooks:
         weight: Tensor = layer.weight
         is_dense = type(layer) is nn.Linear and weight.itemsize > 1 and weight.is_contiguous()
         are_mergeable = all(isinstance(change, LowRank | Bias) and len(scales) == 1 for change, scales in self.active)
-        tokens = given[0].numel() // layer.in_features
+        tokens = inputs[0].numel() // layer.in_features
         if not (is_dense and are_mergeable) or tokens < min(weight.shape):
             return
         merged = {"weight": weight, "bias": layer.bias}

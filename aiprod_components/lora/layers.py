@@ -57,7 +57,8 @@ class LayerNames:
         Only names with the same prefix are matched. Another prefix indicates another network, whose layers may have
         the same names.
         """
-        matches = {name: match for name in layers if (match := self._match(name)) is not None}
+        attempts = {name: self._match(name) for name in layers}
+        matches = {name: match for name, match in attempts.items() if match is not None}
         network = min((match.network for match in matches.values()), key=len, default=())
         own = {name: match.layer for name, match in matches.items() if match.network == network}
         return {name: None if self._skips(name, shape, layer=own.get(name)) else own.get(name, name) for name, shape in layers.items()}

@@ -30,11 +30,11 @@ class PlacedLoras:
         """Note which LoRAs the next pass needs. All others are "spare", and may be evicted."""
         self._needed = set(map(ref, loras))
 
-    def get(self, lora: Lora, place: Callable[[Lora], Placed]) -> Placed:
-        """Return a LoRA's copy on the device. If it is not cached, evict spare LoRAs as needed, and call `place` to copy it."""
+    def get(self, lora: Lora, copy_to_device: Callable[[Lora], Placed]) -> Placed:
+        """Return a LoRA's copy on the device. If it is not cached, evict spare LoRAs as needed, and call `copy_to_device` to copy it."""
         if (placed := self._cached.get(ref(lora))) is None:
             self._cached.shrink(self._cached.max_bytes - lora.nbytes, needed=self._needed)
-            placed = place(lora)
+            placed = copy_to_device(lora)
             nbytes = sum(count_bytes(change) for _, change in placed)
             self._cached.put(ref(lora), placed, nbytes=nbytes, needed=self._needed)
         return placed

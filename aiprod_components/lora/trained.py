@@ -41,8 +41,8 @@ def find_run(folder: Path) -> LoraRun | None:
 
     `folder` may be the run's own, its `checkpoints`, or one checkpoint.
     """
-    nearby = (folder, *(each.parent for each in (folder, folder.parent) if each.name == "checkpoints"))
-    for path in nearby:
+    above_checkpoints = [each.parent for each in (folder, folder.parent) if each.name == "checkpoints"]
+    for path in (folder, *above_checkpoints):
         if (path / "recipe.yaml").is_file() and (path / "data.jsonl").is_file():
             return LoraRun(path, str(read_yaml(path / "recipe.yaml").content.get("name")))
     return None

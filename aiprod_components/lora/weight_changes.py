@@ -1,7 +1,7 @@
 """Define the ways in which a LoRA can change one layer: low rank, Kronecker product, and others.
 
 Each class has `placed`, which returns a copy that is ready on the layer's device, and `apply`, which returns what to
-add to the layer's output `made` for the input `x`. Most have `delta`, which returns the change of the weight.
+add to the layer's output `output` for the input `x`. Most have `delta`, which returns the change of the weight.
 
 `apply` does not read the layer's weight. So the weight may be quantized or offloaded, and removing a change leaves no
 trace.
@@ -35,15 +35,15 @@ class LowRank:
         """Shape of the weight that the factors change."""
         return (len(self.up), *self.down.shape[1:])
 
-    def placed(self, layer: nn.Module, place: MoveTensor) -> "LowRank":
-        return LowRank(place(self.down), place(self.up if self.strength == 1 else self.up.float() * self.strength), 1.0)
+    def placed(self, layer: nn.Module, move: MoveTensor) -> "LowRank":
+        return LowRank(move(self.down), move(self.up if self.strength == 1 else self.up.float() * self.strength), 1.0)
 
     def delta(self) -> Float[Tensor, "o *rest"]:
         up = self.up.float().flatten(start_dim=1)
         down = self.down.float()
         return ((self.strength * up) @ down.flatten(start_dim=1)).unflatten(1, down.shape[1:])
 
-    def apply(self, layer: nn.Module, x: Tensor, made: Tensor | None = None) -> Tensor:
+    def apply(self, layer: nn.Module, x: Tensor, output: Tensor | None = None) -> Tensor:
         narrow = _forward_with_weight(layer, x, self.down)
         up = self.up.reshape(*self.up.shape[:2], *[1] * (self.down.ndim - 2))
         change = PRODUCTS[up.ndim](narrow, up)
@@ -57,13 +57,13 @@ class Kronecker:
     first: Float[Tensor, "a b"]
     second: Float[Tensor, "c d"]
 
-    def placed(self, layer: nn.Module, place: MoveTensor) -> "Kronecker":
-        return Kronecker(place(self.first), place(self.second))
+    def placed(self, layer: nn.Module, move: MoveTensor) -> "Kronecker":
+        return Kronecker(move(self.first), move(self.second))
 
     def delta(self) -> Float[Tensor, "o i"]:
         return torch.kron(self.first.float().contiguous(), self.second.float().contiguous())
 
-    def apply(self, layer: nn.Module, x: Tensor, made: Tensor) -> Tensor:
+    def apply(self, layer: nn.Module, x: Tensor, output: Tensor) -> Tensor:
         inner = F.linear(rearrange(x, "... (b d) -> ... b d", b=self.first.shape[1]), self.second)
         return rearrange(einsum(self.first, inner, "a b, ... b c -> ... a c"), "... a c -> ... (a c)")
 
@@ -74,13 +74,13 @@ class Difference:
 
     weight: Tensor
 
-    def placed(self, layer: nn.Module, place: MoveTensor) -> "Difference":
-        return Difference(place(self.weight))
+    def placed(self, layer: nn.Module, move: MoveTensor) -> "Difference":
+        return Difference(move(self.weight))
 
     def delta(self) -> Tensor:
         return self.weight.float()
 
-    def apply(self, layer: nn.Module, x: Tensor, made: Tensor) -> Tensor:
+    def apply(self, layer: nn.Module, x: Tensor, output: Tensor) -> Tensor:
         return _forward_with_weight(layer, x, self.weight)
 
 
@@ -91,14 +91,14 @@ class KroneckerRows:
     whole: Kronecker
     rows: slice | list[int]
 
-    def placed(self, layer: nn.Module, place: MoveTensor) -> "KroneckerRows":
-        return KroneckerRows(self.whole.placed(layer, place), self.rows)
+    def placed(self, layer: nn.Module, move: MoveTensor) -> "KroneckerRows":
+        return KroneckerRows(self.whole.placed(layer, move), self.rows)
 
     def delta(self) -> Float[Tensor, "o i"]:
         return self.whole.delta()[self.rows]
 
-    def apply(self, layer: nn.Module, x: Tensor, made: Tensor) -> Tensor:
-        return self.whole.apply(layer, x, made)[..., self.rows]
+    def apply(self, layer: nn.Module, x: Tensor, output: Tensor) -> Tensor:
+        return self.whole.apply(layer, x, output)[..., self.rows]
 
 
 @dataclass(frozen=True)
@@ -107,11 +107,11 @@ class Bias:
 
     bias: Float[Tensor, " o"]
 
-    def placed(self, layer: nn.Module, place: MoveTensor) -> "Bias":
-        return Bias(place(self.bias))
+    def placed(self, layer: nn.Module, move: MoveTensor) -> "Bias":
+        return Bias(move(self.bias))
 
-    def apply(self, layer: nn.Module, x: Tensor, made: Tensor) -> Tensor:
-        return self.bias.reshape(-1, *[1] * (0 if isinstance(layer, nn.Linear) else made.ndim - 2)).expand_as(made)
+    def apply(self, layer: nn.Module, x: Tensor, output: Tensor) -> Tensor:
+        return self.bias.reshape(-1, *[1] * (0 if isinstance(layer, nn.Linear) else output.ndim - 2)).expand_as(output)
 
 
 @dataclass(frozen=True)
@@ -124,20 +124,20 @@ class Decomposed:
     inner: LowRank | Kronecker | KroneckerRows | Difference
     lengths: Float[Tensor, "o i"]
 
-    def placed(self, layer: nn.Module, place: MoveTensor) -> "Decomposed":
+    def placed(self, layer: nn.Module, move: MoveTensor) -> "Decomposed":
         weight = _dense_weight(layer)
         changed = weight + self.inner.delta().to(weight.device)
         gains = self.lengths.to(changed) / changed.norm(dim=int(self.lengths.shape[1] == 1), keepdim=True).clamp(min=1e-12)
-        return Decomposed(self.inner.placed(layer, place), gains.to(place(gains).device))  # in float32: they are near 1
+        return Decomposed(self.inner.placed(layer, move), gains.to(move(gains).device))  # in float32: they are near 1
 
-    def apply(self, layer: nn.Module, x: Tensor, made: Tensor) -> Tensor:
+    def apply(self, layer: nn.Module, x: Tensor, output: Tensor) -> Tensor:
         gains = self.lengths.flatten()
         if self.lengths.shape[1] > 1:
             scaled = (x * gains).to(x.dtype)
-            return layer.forward(scaled) + self.inner.apply(layer, scaled, made) - made
+            return layer.forward(scaled) + self.inner.apply(layer, scaled, output) - output
         bias: Any = layer.bias
-        product = made if bias is None else made - bias.to(made)
-        return ((gains - 1) * product + gains * self.inner.apply(layer, x, made)).to(made.dtype)
+        product = output if bias is None else output - bias.to(output)
+        return ((gains - 1) * product + gains * self.inner.apply(layer, x, output)).to(output.dtype)
 
 
 Change = LowRank | Kronecker | KroneckerRows | Difference | Bias | Decomposed

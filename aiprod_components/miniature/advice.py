@@ -16,7 +16,8 @@ from aiprod_components.words import words_in
 # An example prompt and a sentence about the model, for each language.
 # `aiprod/training/miniature/playground_greetings.py` generates this file.
 EXAMPLES = Path(__file__).with_name("examples.json")
-MODEL_FOR_SCENES, MODEL_FOR_FOOTAGE = "wan2.2-5b", "ltx2.3"  # real models to recommend: for other subjects, and for input videos
+MODEL_FOR_SCENES = "wan2.2-5b"  # the full-size model that warnings recommend for other subjects
+MODEL_FOR_FOOTAGE = "ltx2.3"  # the one that they recommend for input videos
 MAX_LISTED_WORDS = 12  # max number of unknown words that a warning lists
 
 
@@ -43,22 +44,22 @@ def warn_of_prompts(prompts: Sequence[str], *, loras: Iterable[str] = ()) -> str
     found = {
         word.casefold(): word for prompt in prompts for word in (*unknown_words(prompt, parsed[prompt].language), *bad_backgrounds[prompt])
     }
-    unknown = [word for plain, word in found.items() if plain not in lora_words]
+    unknown = [word for folded, word in found.items() if folded not in lora_words]
     problems = []
     # Those phrases are removed here, so that their colour does not count as a second object's.
     without_backgrounds = (reduce(lambda text, ground: text.replace(ground, ""), bad_backgrounds[prompt], prompt) for prompt in prompts)
     if any((parsed.get(text) or read_prompt(text)).has_several for text in without_backgrounds):
         problems.append("cannot draw two things, nor a second colour")
-    if thing := next((thing for prompt in prompts for thing in impossible_objects(prompt)), None):
-        problems.append(f"has no {thing}: a thing is {one_of(COLOURS)}")
+    if bad_object := next((bad_object for prompt in prompts for bad_object in impossible_objects(prompt)), None):
+        problems.append(f"has no {bad_object}: a thing is {one_of(COLOURS)}")
     if unknown:
         more = f" and {len(unknown) - MAX_LISTED_WORDS} more" if len(unknown) > MAX_LISTED_WORDS else ""
         problems.append(f"did not understand: {', '.join(unknown[:MAX_LISTED_WORDS])}{more}")
     if not problems:
         return None
     example = _examples()[parsed[prompts[0]].language if len(prompts) == 1 else language_of(" ".join(prompts))]
-    draws = f"one {one_of(lexicons()['en']['shape'])} on a ground of {one_of(BACKGROUNDS)}"
-    advice = f'It draws {draws}, such as "{example["idea"]}"; anything else needs {recommend_model(MODEL_FOR_SCENES)}'
+    repertoire = f"one {one_of(lexicons()['en']['shape'])} on a ground of {one_of(BACKGROUNDS)}"
+    advice = f'It draws {repertoire}, such as "{example["idea"]}"; anything else needs {recommend_model(MODEL_FOR_SCENES)}'
     warning = f"This demo model {'. It '.join(problems)}. {advice}"
     return f"{example['intro']} {warning}" if "intro" in example else warning
 
@@ -72,7 +73,7 @@ def warn_of_camera(prompt: str, *, is_given_plain: bool | None) -> str | None:
     if is_given_plain is False or (is_given_plain is None and parsed.values("pattern")):
         return None
     patterns = (word if parsed.language == "en" else f'"{word}"' for word in patterns_in(parsed.language))
-    way_out = "Give a picture with a pattern" if is_given_plain else f"Make the background {one_of(patterns)}"
+    way_out = "Give an image with a pattern" if is_given_plain else f"Make the background {one_of(patterns)}"
     return (
         f"This demo model cannot show a moving camera on a plain ground, where only the shape drifts. {way_out}, "
         f"or serve {recommend_model(MODEL_FOR_SCENES)}"

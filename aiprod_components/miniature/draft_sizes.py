@@ -10,9 +10,9 @@ from aiprod_components.plan import Plan
 from aiprod_components.values import VideoShape
 
 MIN_SIDE = 48  # min side of a draft in pixels; at 32x32 most videos show only background, even with a first frame
-# The best and the max side of a draft in pixels: for a prompt alone, and with an input image or video. Stage 1 was
-# trained mostly at 64, and seldom at 128. An input stabilizes the shape, and so allows larger drafts.
-SIDES_FROM_TEXT, SIDES_FROM_MEDIA = (64, 96), (96, 128)
+# The (best, max) side of a draft in pixels, for a prompt alone. Stage 1 was trained mostly at 64, and seldom at 128.
+SIDES_FROM_TEXT = (64, 96)
+SIDES_FROM_MEDIA = (96, 128)  # The same with an input image or video, which stabilizes the shape and so allows larger drafts.
 
 
 def warn_of_draft(plan: Plan, *, video: VideoShape, sides: Sequence[int], has_media: bool) -> str | None:
@@ -25,16 +25,16 @@ def warn_of_draft(plan: Plan, *, video: VideoShape, sides: Sequence[int], has_me
     if draft is None:
         return None
 
-    def side_for(drawn: int) -> int:
-        """Return the smallest side of the final video for which the draft's side is at least `drawn`."""
-        return next(side for side in sides if side * draft.width >= drawn * video.width)
+    def side_for(draft_side: int) -> int:
+        """Return the smallest side of the final video for which the draft's side is at least `draft_side`."""
+        return next(side for side in sides if side * draft.width >= draft_side * video.width)
 
     best, maximum = SIDES_FROM_MEDIA if has_media else SIDES_FROM_TEXT
     if max(draft.width, draft.height) > maximum:
-        other = "" if has_media or draft.width != video.width else ", or for the pipeline ti2vid_two_stages at 128x128"
+        alternative = "" if has_media or draft.width != video.width else ", or for the pipeline ti2vid_two_stages at 128x128"
         return (
             f"This demo model often bends or repeats its shape in a video of {video.width}x{video.height}, since it draws at "
-            f"{draft.width}x{draft.height}; ask for {side_for(best)}x{side_for(best)}{other}"
+            f"{draft.width}x{draft.height}; ask for {side_for(best)}x{side_for(best)}{alternative}"
         )
     if min(draft.width, draft.height) < MIN_SIDE:
         return (

@@ -19,19 +19,15 @@ from aiprod_components.values import Footage, InputImage, Upload
 
 SIDE = 64  # uploads are checked at this size in pixels, which still shows the dots of a pattern
 MAX_COLOUR_DISTANCE = 24.0  # max distance in 8-bit levels at which a pixel has a known colour; JPEG shifts colours by about 10
-# An upload passes if at least MIN_BACKGROUND_FRACTION of its pixels are background, and at most MAX_UNKNOWN_FRACTION
-# have unknown colours, as edges do.
-MIN_BACKGROUND_FRACTION, MAX_UNKNOWN_FRACTION = 0.5, 0.3
+MIN_BACKGROUND_FRACTION = 0.5  # min fraction of an upload's pixels that have a known background colour
+MAX_UNKNOWN_FRACTION = 0.3  # max fraction of pixels with unknown colours; edges always have some
 MIN_TONE_FRACTION = 0.08  # a background is patterned if its dark and its light tone each cover this fraction of the pixels
-CHECKED_FRAMES, CHECKED_SECONDS = (
-    3,
-    2.0,
-)  # a video is checked in this many frames of its first seconds, since its very first frame may be black
+CHECKED_FRAMES = 3  # a video is checked in several frames, since its very first frame may be black
+CHECKED_SECONDS = 2.0  # those frames are spread over this many seconds at its start
 MAX_CACHED = 1000  # max entries of `_verdicts`
 WHAT_IT_DRAWS = f"This demo model draws coloured shapes on a ground of {one_of(BACKGROUNDS)}"
 IMAGE_WARNING = (
-    f"{WHAT_IT_DRAWS}; photos need {recommend_model(MODEL_FOR_SCENES)}. "
-    "It cannot continue a picture of anything else, which will fall apart"
+    f"{WHAT_IT_DRAWS}; photos need {recommend_model(MODEL_FOR_SCENES)}. It cannot continue an image of anything else, which will fall apart"
 )
 FOOTAGE_WARNING = (
     f"{WHAT_IT_DRAWS}; real footage needs {recommend_model(MODEL_FOR_FOOTAGE)}. It cannot follow or retake a video of anything else"
@@ -75,13 +71,13 @@ def _inspect_image(image: InputImage) -> _Verdict:
 
 def _inspect(upload: Upload, read: Callable[[], UInt8[np.ndarray, "T H W 3"]]) -> _Verdict:
     digest = upload.digest
-    if (look := _verdicts.get(digest)) is None:
+    if (verdict := _verdicts.get(digest)) is None:
         if len(_verdicts) >= MAX_CACHED:
             _verdicts.clear()
         frames = read()
         is_known = all(map(looks_like_training_data, frames))
-        look = _verdicts[digest] = _Verdict(is_known, is_known and not shows_pattern(frames[0]))
-    return look
+        verdict = _verdicts[digest] = _Verdict(is_known, is_known and not shows_pattern(frames[0]))
+    return verdict
 
 
 def looks_like_training_data(pixels: UInt8[np.ndarray, "H W 3"]) -> bool:

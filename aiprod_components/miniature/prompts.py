@@ -12,11 +12,11 @@ from aiprod_components.miniature.vocabulary import PLACEHOLDER_MARK, STOP_WORDS,
 from aiprod_components.models.text.languages import find_language
 from aiprod_components.words import WORDS
 
-# Scores for choosing a prompt's language when no lexicon knows all its words. A language loses one point per letter
-# of the words that it does not know. Since short words match many languages by chance, points are added: DETECTED_BONUS for
-# the language that `find_language` detects, ENGLISH_BONUS for English, and FOREIGN_LETTER_SCORE for each letter outside a
-# language's alphabet.
-DETECTED_BONUS, ENGLISH_BONUS, FOREIGN_LETTER_SCORE = 6, 4, -2
+# If no lexicon knows all words of a prompt, each language gets a score. It loses one point per letter of the words that it does
+# not know. Short words match many languages by chance, so the following points are added.
+DETECTED_BONUS = 6  # for the language that `find_language` detects
+ENGLISH_BONUS = 4  # for English
+FOREIGN_LETTER_SCORE = -2  # for each letter outside the language's alphabet
 # The slots: the kinds of attribute that the lexicons have phrases for. If a phrase is in two slots, the later slot
 # wins. The phrases of the first slots must be parsed since they contain colours or shapes that are not meant as such,
 # as in "dark blue" and "in a circle".
@@ -40,7 +40,9 @@ class ParsedPrompt:
         The same shape named twice counts only with a relation, such as "above".
         """
         shapes = self.values("shape")
-        return len({*shapes}) > 1 or len({*self.values("colour")}) > 1 or (len(shapes) > 1 and bool(self.values("relation")))
+        colours = self.values("colour")
+        has_related_shapes = len(shapes) > 1 and bool(self.values("relation"))
+        return len(set(shapes)) > 1 or len(set(colours)) > 1 or has_related_shapes
 
 
 def read_prompt(prompt: str) -> ParsedPrompt:
@@ -50,37 +52,38 @@ def read_prompt(prompt: str) -> ParsedPrompt:
     tokens = _tokens(prompt, language)
     longest = max(map(len, phrases))
     named = list[tuple[str, str]]()
-    at = 0
-    while at < len(tokens):
-        phrase = next((part for size in range(longest, 0, -1) if (part := tokens[at : at + size]) in phrases), ())
+    position = 0
+    while position < len(tokens):
+        candidates = (tokens[position : position + size] for size in range(longest, 0, -1))
+        phrase = next((candidate for candidate in candidates if candidate in phrases), ())
         # A word that is no phrase may still be a colour with another grammatical ending.
-        named += phrases.get(phrase) or _colour_stems(language).get(tokens[at][:-1], ())
-        at += len(phrase) or 1
+        named += phrases.get(phrase) or _colour_stems(language).get(tokens[position][:-1], ())
+        position += len(phrase) or 1
     return ParsedPrompt(language, tuple(named))
 
 
 def language_of(prompt: str) -> str:
     """Return the language whose lexicon fits a prompt best, even if the miniature does not understand the prompt."""
     text = unicodedata.normalize("NFC", prompt)
-    runs = list(UNSPACED.finditer(text))
+    unspaced_runs = list(UNSPACED.finditer(text))
     words = [fold_word(word) for word in WORDS.findall(UNSPACED.sub(" ", text)) if len(word) > 1]
-    found, letters = find_language(text), _letters(text)
-    head_start = {"en": ENGLISH_BONUS} | ({} if found is None else {found.code: DETECTED_BONUS})
+    detected, letters = find_language(text), _letters(text)
+    bonuses = {"en": ENGLISH_BONUS} | ({} if detected is None else {detected.code: DETECTED_BONUS})
     foreign = {word for word in words if not vocabularies()["en"].has(word)}
     unknown = dict[str, int]()
     for language in dict.fromkeys((*STOP_WORDS, *lexicons())):  # the most spoken ones first
         known = vocabularies()[language]
-        if not letters and language not in head_start and foreign and not runs and not any(map(known.has, foreign)):
+        if not letters and language not in bonuses and foreign and not unspaced_runs and not any(map(known.has, foreign)):
             continue  # it knows no word that English lacks
-        parts = [*(word for word in words if not known.has(word)), *(part for run in runs for _, part in known.rest(run))]
+        parts = [*(word for word in words if not known.has(word)), *(part for run in unspaced_runs for _, part in known.rest(run))]
         # Among a hundred lexicons some have an English word by chance: "a bird", "a cat playing piano".
-        may_be_english = not letters and language not in head_start and (parts or text.casefold().startswith("a "))
+        may_be_english = not letters and language not in bonuses and (parts or text.casefold().startswith("a "))
         if may_be_english and len(own := foreign.difference(parts)) < 2 and not any(_names_thing(word, language) for word in own):
             continue
         if not parts:
             return language
         unknown[language] = sum(map(len, parts))
-    return max(unknown, key=lambda each: head_start.get(each, 0) - unknown[each] + FOREIGN_LETTER_SCORE * len(letters - _alphabet(each)))
+    return max(unknown, key=lambda each: bonuses.get(each, 0) - unknown[each] + FOREIGN_LETTER_SCORE * len(letters - _alphabet(each)))
 
 
 def _names_thing(word: str, language: str) -> bool:

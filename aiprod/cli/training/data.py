@@ -82,7 +82,7 @@ def check(
 
         family = family_named(model)
         rows = [with_prompts(row, family) for row in read_rows(clips, encoding=encoding)]
-        sheet_path = choose_sheet_path(clips, rows, named=sheet)
+        sheet_path = choose_sheet_path(clips, rows, requested=sheet)
     with counted("checking", len(rows)) as watch:
         checked = check_clips(rows, make_buckets(family), audio=trains_audio(family), watch=watch)
     used = sum(clip.bucket is not None for clip in checked)

@@ -171,7 +171,7 @@ def _move_name(source: Path) -> dict[str, Any] | None:
     family = open_family(recipe)
     if not has_ended(recipe, family, folder=source):
         return None
-    register_loras(recipe, family, folder=source, takes_name=True)
+    register_loras(recipe, family, folder=source, take_over_name=True)
     err.say(f"servers now answer {recipe.name} with the LoRA of {source}")
     results = [str(file) for file in lora_files(recipe, family, folder=source)]
     print_fields(("result", each) for each in results)
@@ -215,7 +215,7 @@ def _carry_out(
             if not only_plan:
                 train_on(workers, as_training(run), watcher)
                 is_lora = run.recipe.kind != "full"
-                holder = register_loras(run.recipe, run.family, folder=run.folder, takes_name=take_name) if is_lora else None
+                holder = register_loras(run.recipe, run.family, folder=run.folder, take_over_name=take_name) if is_lora else None
                 is_served = is_lora and holder is None
                 _print_outcome(run, result_path(run), holder=holder)
                 results = [run.folder] if run.recipe.kind == "full" else list(run.results)

@@ -1,4 +1,4 @@
-"""Split a long video (a "film"), or a folder of them, into clips, several films in parallel.
+"""Split a long source video (a "film"), or a folder of them, into training clips. Several films are split in parallel.
 
 OUTPUT/.aiprod-split/ has a record for each film, named by a hash of its content. So a second command resumes, even after films
 were renamed or added.
@@ -42,7 +42,7 @@ class Record(Strict):
     earlier: tuple[str, ...] = ()
     longest: float  # max duration of a clip, in seconds
     side: int  # max length of a clip's shorter side, in pixels
-    outcome: dict[str, Any] | None = None  # an `SplitSummary` as a dict; None until the whole film is split
+    outcome: dict[str, Any] | None = None  # a `SplitSummary` as a dict; None until the whole film is split
 
 
 @dataclass(frozen=True)
@@ -63,10 +63,12 @@ def list_source_videos(source: Path, output: Path) -> list[Path]:
     """
     if not source.is_dir():
         return [source]
-    own = output.resolve()  # files below the output folder are clips, not films
-    if own == source.resolve():
+    output_folder = output.resolve()
+    if output_folder == source.resolve():
         raise InvalidRequestError(f"the clips would lie among the films of {source}; name another folder with -o", field="output")
-    files = [file for file in list_files(source) if not file.resolve().is_relative_to(own) or source.resolve().is_relative_to(own)]
+    # Files below the output folder are clips, and are skipped, unless the source itself lies there.
+    is_source_in_output = source.resolve().is_relative_to(output_folder)
+    files = [file for file in list_files(source) if is_source_in_output or not file.resolve().is_relative_to(output_folder)]
     stems = {file.with_suffix("") for file in files if file.suffix.lower() in FILM_ENDINGS}
     films = sorted(file for file in files if file.suffix.lower() in FILM_ENDINGS or _may_be_video(file, stems))
     if not films:
@@ -75,7 +77,7 @@ def list_source_videos(source: Path, output: Path) -> list[Path]:
 
 
 def _may_be_video(file: Path, stems: set[Path]) -> bool:
-    """Return whether a file of an unknown ending is tried, so that one in a format which is not read is reported."""
+    """Return whether a file with an unknown ending may be a video. Such files are tried, so that unsupported formats are reported."""
     is_other = file.suffix.lower() in NON_CLIP_ENDINGS or is_image(file)
     return not is_other and not is_side_file(file, has_namesake=file.with_suffix("") in stems)
 
@@ -159,7 +161,8 @@ def _clip_file(output: Path, prefix: str, number: int) -> Path:
 def _prefixes_in(text: str) -> set[str]:
     """Return what stands before the numbers of clips in a file's name or a table, without folders and other cells."""
     cells = re.split(r"""[\n\t/\\"',;|]""", text.casefold())
-    return {found[1].strip() for cell in cells if (found := re.match(r"(.*)-\d{4,}(?!\d)", cell))}
+    matches = (re.match(r"(.*)-\d{4,}(?!\d)", cell) for cell in cells)
+    return {match[1].strip() for match in matches if match}
 
 
 class _Records:

@@ -61,23 +61,24 @@ def make_buckets(family: Family, *, largest: VideoShape | None = None) -> tuple[
     return tuple(bucket for bucket in buckets if family.limits.allows_size(bucket))
 
 
-def choose_bucket(film: VideoFileInfo, buckets: Iterable[VideoShape]) -> VideoShape | NoBucket:
+def choose_bucket(info: VideoFileInfo, buckets: Iterable[VideoShape]) -> VideoShape | NoBucket:
     """Return the bucket that a clip is trained in. Images have their own."""
     buckets = tuple(buckets)
-    if film.num_frames == 1 and buckets and all(bucket.num_frames > 1 for bucket in buckets):
-        return NoBucket("is a picture, and this model learns only what follows one; train its twin for text, whose LoRAs it takes")
-    buckets = tuple(bucket for bucket in buckets if (bucket.num_frames == 1) == (film.num_frames == 1))
+    has_only_video_buckets = bool(buckets) and all(bucket.num_frames > 1 for bucket in buckets)
+    if info.num_frames == 1 and has_only_video_buckets:
+        return NoBucket("is an image, and this model learns only what follows one; train its text-to-video version, whose LoRAs it takes")
+    buckets = tuple(bucket for bucket in buckets if (bucket.num_frames == 1) == (info.num_frames == 1))
     if not buckets:
         return NoBucket("fits none of the trained sizes; raise size.num_frames, or choose another size.width and size.height")
-    long_enough = [bucket for bucket in buckets if bucket.num_frames <= count_frames_at_rate(film, bucket.frame_rate)]
+    long_enough = [bucket for bucket in buckets if bucket.num_frames <= count_frames_at_rate(info, bucket.frame_rate)]
     if not long_enough:
         shortest = min(buckets, key=lambda bucket: bucket.num_frames)
-        return NoBucket(f"is too short: {film.seconds:.2f} s, and {shortest.num_frames / shortest.frame_rate:.2f} s are the least")
-    large_enough = [bucket for bucket in long_enough if upscaling_factor(film, bucket) <= MAX_UPSCALING]
+        return NoBucket(f"is too short: {info.seconds:.2f} s, and {shortest.num_frames / shortest.frame_rate:.2f} s are the least")
+    large_enough = [bucket for bucket in long_enough if upscaling_factor(info, bucket) <= MAX_UPSCALING]
     if not large_enough:
         smallest = min(buckets, key=lambda bucket: bucket.width * bucket.height)
-        return NoBucket(f"is too small: {film.width}x{film.height}, and {smallest.width}x{smallest.height} is the least")
-    aspect = math.log(film.width / film.height)
+        return NoBucket(f"is too small: {info.width}x{info.height}, and {smallest.width}x{smallest.height} is the least")
+    aspect = math.log(info.width / info.height)
 
     def rank(bucket: VideoShape) -> tuple[int, int, int]:
         difference = abs(aspect - math.log(bucket.width / bucket.height))

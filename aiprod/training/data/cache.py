@@ -51,7 +51,7 @@ def default_cache() -> Path:
 
 
 def default_inspection_cache() -> Path:
-    """Return the folder that caches the "facts" of each clip: its size, length, cuts and defects."""
+    """Return the folder that caches what inspecting each clip has found: its size, length, cuts and defects."""
     return default_cache() / "facts"
 
 
@@ -192,7 +192,7 @@ class Cache:
             latents = stages["audio_encoder"].run(EncodeAudio(span, 0.0, video), NoProgress()).audio
             tokens = self._audio_tokens.of_latents(self._family, latents)
             if not tokens.isfinite().all():
-                raise InvalidRequestError(f"the latents of the sound of {clip.row.name} are not finite; leave the clip out", field="data")
+                raise InvalidRequestError(f"the audio latents of {clip.row.name} are not finite; leave the clip out", field="data")
             save_atomically({LATENTS_KEY: tokens.contiguous()}, file)
         return file
 
@@ -226,7 +226,7 @@ class Cache:
             latents = codec.for_decoder(read_latents(example.latents, name=example.name))
             audio = None
             if example.audio is not None and self._audio_tokens is not None:
-                tokens = read_latents(example.audio, name=f"the sound of {example.name}")
+                tokens = read_latents(example.audio, name=f"the audio of {example.name}")
                 latents = Latents(latents.video, self._audio_tokens.to_latents(self._family, tokens))
                 audio = stages["audio_decoder"].run(DecodeAudio((latents,), example.video), NoProgress())
             video = stages["vae_decoder"].run(DecodeVideo((latents,), example.video, sound=audio), NoProgress())

@@ -26,7 +26,8 @@ from aiprod_components.models.text.tokenizer_files import check_vocabulary
 
 FRAMES_PER_CLIP = 8  # evenly spaced frames that the model sees of each clip
 FRAME_SIDE = 448  # longer side of those frames, in pixels
-MAX_TOKENS, MAX_SENTENCES = 300, 5  # limits of a caption
+MAX_TOKENS = 300  # max length of a caption
+MAX_SENTENCES = 5
 MAX_TRANSLATED_TOKENS = 1200  # other scripts take several times as many tokens as English
 # Image processor options that split an image into enlarged tiles. They are turned off: eight tiled frames would fill the context.
 TILING_OPTIONS = ("do_image_splitting", "crop_to_patches", "split_image")

@@ -50,4 +50,6 @@ def _parse_repr(cell: str) -> object:
 
 def is_missing(cell: object) -> bool:
     """Return whether a cell stands for no value."""
-    return cell is None or (isinstance(cell, float) and isnan(cell)) or (isinstance(cell, str) and cell.strip() in MISSING_VALUES)
+    if isinstance(cell, str):
+        return cell.strip() in MISSING_VALUES
+    return cell is None or (isinstance(cell, float) and isnan(cell))

@@ -19,15 +19,18 @@ from aiprod_components.values import VideoShape
 FRAME_RATE_TOLERANCE = 0.01  # relative difference up to which a clip's frame rate counts as the bucket's
 MIN_AUDIBLE_PEAK = 1e-3  # peak amplitude (-60 dB) below which an audio track counts as muted
 # A checked clip has notes: sentences about what is unusual in it. These are the first words of the notes that report defects.
-CUT_NOTE, BARS_NOTE, INTERLACED_NOTE, BLANK_NOTE = "has a cut", "has black bars", "is interlaced", "shows nothing but one colour"
+CUT_NOTE = "has a cut"
+BARS_NOTE = "has black bars"
+INTERLACED_NOTE = "is interlaced"
+BLANK_NOTE = "shows nothing but one colour"
 ANIMATED_NOTE = "is animated, and only its first frame is trained"
 # For each such note, the warning in the training plan. The text continues "3 of 20 clips, such as NAME, ...".
 DEFECT_WARNINGS = {
     CUT_NOTE: "have a cut inside, which the model would learn; divide them with `aiprod data split`",
     BARS_NOTE: "have black bars, which the model would learn; crop them, as `aiprod data split` does",
-    INTERLACED_NOTE: "are interlaced, and the model would learn their combs; deinterlace them with `aiprod data split`",
+    INTERLACED_NOTE: "are interlaced, and the model would learn the combing; deinterlace them with `aiprod data split`",
     BLANK_NOTE: "show nothing but one colour; take them away",
-    ANIMATED_NOTE: "are animated pictures, of which only the first frame is trained; save them as mp4",
+    ANIMATED_NOTE: "are animated images, of which only the first frame is trained; save them as mp4",
 }
 
 Inspections = Mapping[Path, Inspection | InvalidMediaError]  # for each file, what decoding found, or why decoding failed
@@ -56,16 +59,15 @@ class Clip:
         return replace(self, bucket=None, reason=reason, notes=(), images=(), with_audio=False)
 
 
-def defect_warnings(clips: Sequence[Clip], losses: Mapping[str, Callable[[Clip], bool]]) -> list[str]:
+def defect_warnings(clips: Sequence[Clip], extra_checks: Mapping[str, Callable[[Clip], bool]]) -> list[str]:
     """Return a warning for each defect that some of the used clips have.
 
-    `losses` adds a trainer's own warnings, each with a test for the clips that it applies to. These are not loss
-    functions.
+    `extra_checks` adds a trainer's own warnings, each with a test for the clips that it applies to.
     """
-    tests = {**losses, **{warning: partial(has_note, beginning=note) for note, warning in DEFECT_WARNINGS.items()}}
+    tests = {**extra_checks, **{warning: partial(has_note, beginning=note) for note, warning in DEFECT_WARNINGS.items()}}
     used = [clip for clip in clips if clip.bucket is not None]
-    found = {warning: [clip.row.name for clip in used if applies(clip)] for warning, applies in tests.items()}
-    return [f"{len(names)} of {len(used)} clips, such as {names[0]}, {warning}" for warning, names in found.items() if names]
+    affected_names = {warning: [clip.row.name for clip in used if applies(clip)] for warning, applies in tests.items()}
+    return [f"{len(names)} of {len(used)} clips, such as {names[0]}, {warning}" for warning, names in affected_names.items() if names]
 
 
 def has_note(clip: Clip, *, beginning: str) -> bool:
@@ -153,7 +155,7 @@ def _check_audio(clips: Sequence[Clip], *, inspection_cache: Path | None) -> lis
         if clip.bucket is None or clip.film is None or clip.film.num_frames == 1:
             return clip
         if not clip.film.has_sound:
-            reason = "is silent: it has no sound track"
+            reason = "is silent: it has no audio track"
         elif isinstance(peak := peaks.get((clip.row.video, clip.seconds), 1.0), InvalidMediaError):
             reason = _for_a_person(peak)
         elif peak <= MIN_AUDIBLE_PEAK:

@@ -12,7 +12,8 @@ from numpy.lib.stride_tricks import sliding_window_view
 from PIL import Image
 
 WIDTH, HEIGHT = 64, 32  # frames are compared at this size, whatever their aspect ratio
-BLOCK, SEARCH_RANGE = 8, 4  # block size and search range of the motion compensation, in pixels
+BLOCK = 8  # side of a block in motion compensation, in pixels
+SEARCH_RANGE = 4  # max shift of a block in motion compensation, in pixels
 MIN_CUT_DIFFERENCE = 4.0  # min mean difference of a cut, in 8-bit levels; noise and compression stay below
 CUT_RATIO = 1.75  # a cut's difference must exceed those of nearby frames by this factor, which rules out flashing lights
 MIN_NEARBY = 4  # min number of frames on each side that count as nearby; animation repeats an image up to four times
@@ -28,15 +29,15 @@ class CutFinder:
         self._times = list[float]()  # timestamp of each frame after the first, in seconds
         self._changes = list[float]()  # for each of `_times`, the mean difference from the frame before
 
-    def add_frame(self, at: float, image: UInt8[np.ndarray, "h w 3"]) -> None:
-        """Add the frame at `at` seconds, and measure how much it differs from the previous frame."""
-        seen = np.asarray(Image.fromarray(image).resize((WIDTH, HEIGHT), Image.Resampling.BOX), np.int16)
+    def add_frame(self, seconds: float, image: UInt8[np.ndarray, "h w 3"]) -> None:
+        """Add the frame with the timestamp `seconds`, and measure how much it differs from the previous frame."""
+        small = np.asarray(Image.fromarray(image).resize((WIDTH, HEIGHT), Image.Resampling.BOX), np.int16)
         if self._last is not None:
-            change = float(np.abs(seen - self._last).mean())
-            self._times.append(at)
+            change = float(np.abs(small - self._last).mean())
+            self._times.append(seconds)
             # Motion compensation is skipped for a difference so small that it can neither be a cut nor hide one.
-            self._changes.append(_motion_residual(self._last, seen) if change > MIN_CUT_DIFFERENCE / CUT_RATIO else change)
-        self._last = seen
+            self._changes.append(_motion_residual(self._last, small) if change > MIN_CUT_DIFFERENCE / CUT_RATIO else change)
+        self._last = small
 
     def forget(self, *, before: float) -> None:
         """Drop the measurements that are not needed to find the cuts from `before` seconds on."""
@@ -46,20 +47,20 @@ class CutFinder:
     @property
     def cuts(self) -> list[float]:
         """The times of the first frames after a cut."""
-        period = float(np.median(np.diff(self._times))) if len(self._times) > 1 else 0.0
-        reach = max(MIN_NEARBY, round(NEARBY_SECONDS / max(period, NEARBY_SECONDS / MAX_NEARBY)))
-        changes = np.pad(np.array(self._changes), reach)
-        nearby = [offset for offset in range(2 * reach + 1) if offset != reach]
-        highest = np.max([changes[offset : offset + len(self._changes)] for offset in nearby], axis=0)
+        frame_seconds = float(np.median(np.diff(self._times))) if len(self._times) > 1 else 0.0
+        nearby_frames = max(MIN_NEARBY, round(NEARBY_SECONDS / max(frame_seconds, NEARBY_SECONDS / MAX_NEARBY)))
+        changes = np.pad(np.array(self._changes), nearby_frames)
+        offsets = [offset for offset in range(2 * nearby_frames + 1) if offset != nearby_frames]
+        nearby_maxima = np.max([changes[offset : offset + len(self._changes)] for offset in offsets], axis=0)
         return [
-            at
-            for at, change, near in zip(self._times, self._changes, highest, strict=True)
-            if change > max(MIN_CUT_DIFFERENCE, CUT_RATIO * near)
+            seconds
+            for seconds, change, nearby_max in zip(self._times, self._changes, nearby_maxima, strict=True)
+            if change > max(MIN_CUT_DIFFERENCE, CUT_RATIO * nearby_max)
         ]
 
 
 def _motion_residual(before: Int16[np.ndarray, "H W 3"], after: Int16[np.ndarray, "H W 3"]) -> float:
-    """Return the mean difference that is left when each block of a frame is compared with the most alike place nearby in the one before."""
+    """Return the mean difference between two frames, when each block is compared with its best match nearby in the previous frame."""
     padded = np.pad(before, ((SEARCH_RANGE, SEARCH_RANGE), (SEARCH_RANGE, SEARCH_RANGE), (0, 0)), mode="edge")
     moved = sliding_window_view(padded.reshape(len(padded), -1), (HEIGHT, WIDTH * 3))[:, ::3]
     differences = np.abs(moved - after.reshape(HEIGHT, -1))

@@ -8,7 +8,7 @@ from jaxtyping import UInt8
 # A "line" is a row or a column of pixels. A pixel is "lit" if it is brighter than a black bar in at least one frame.
 MAX_BAR_BRIGHTNESS = 18  # max brightness of a bar above black, in 8-bit levels; noise and compression lift it
 MIN_BLACK_FRACTION = 0.98  # min fraction of a line's pixels that are black in every frame, for it to be part of a bar
-# Min fraction of lit pixels along the picture's edge beside a bar; a subject on a black background has less.
+# Min fraction of lit pixels along the image's edge beside a bar; a subject on a black background has less.
 MIN_LIT_EDGE_FRACTION = 0.5
 MIN_BARS_FRACTION = 0.02  # min thickness of two opposite bars together, as a fraction of the frame's height or width
 MIN_CONTENT_FRACTION = 0.3  # min fraction of the height or width between the bars; a portrait video in a wide frame fills 0.32

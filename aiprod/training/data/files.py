@@ -29,28 +29,28 @@ ZIP_ENCODINGS = (
 )
 
 
-def list_files(folder: Path, above: frozenset[Path] = frozenset()) -> Iterator[Path]:
+def list_files(folder: Path, parents: frozenset[Path] = frozenset()) -> Iterator[Path]:
     """Yield the files below a folder. Broken symlinks and unreadable subfolders are yielded too, so that they get reported.
 
-    `above` holds the parent folders during the recursion, so that a symlink to one of them is not followed. Raises
+    `parents` holds the parent folders during the recursion, so that a symlink to one of them is not followed. Raises
     InvalidRequestError if the top folder cannot be listed.
     """
-    if (real := folder.resolve()) in above:
+    if (resolved := folder.resolve()) in parents:
         return
     try:
         entries = {path.name: path for path in folder.iterdir()}
     except OSError as error:
-        if not above:
+        if not parents:
             raise InvalidRequestError(f"{folder} cannot be listed: {error.strerror}; name another folder", field="data") from error
         yield folder
         return
     is_run = all(name in entries for name in RUN_FILES)
-    if is_run and above:
+    if is_run and parents:
         return
-    own = {*CACHE_FOLDERS, *(RUN_FOLDERS if is_run else ()), *_recorded_outputs(folder)}
+    generated = {*CACHE_FOLDERS, *(RUN_FOLDERS if is_run else ()), *_recorded_outputs(folder)}
     for name, path in entries.items():
-        if not name.startswith(".") and name.lower() not in SYSTEM_FILES and name not in own:
-            yield from list_files(path, above | {real}) if path.is_dir() else [path]
+        if not name.startswith(".") and name.lower() not in SYSTEM_FILES and name not in generated:
+            yield from list_files(path, parents | {resolved}) if path.is_dir() else [path]
 
 
 def mark_as_output(files: Iterable[Path], folder: Path) -> None:
@@ -61,8 +61,8 @@ def mark_as_output(files: Iterable[Path], folder: Path) -> None:
 
 def safe_output_path(file: Path) -> Path:
     """Return a path that overwrites none of the user's files: `file`, or else `file` with a number added."""
-    own = _recorded_outputs(file.parent)
-    return next(each for each in numbered(file) if each.name in own or not os.path.lexists(each))
+    recorded = _recorded_outputs(file.parent)
+    return next(each for each in numbered(file) if each.name in recorded or not os.path.lexists(each))
 
 
 def _recorded_outputs(folder: Path) -> list[str]:

@@ -18,7 +18,8 @@ NAMING_PATTERNS = (
     re.compile(rf"\bcall (?P<thing>[^,;]*?) {NAME}$", re.IGNORECASE),
 )
 # Words that end a noun phrase: the noun of "the man in the suit", "the man wearing a hat" and "the man is also" is "man".
-PREPOSITIONS, VERBS = "in|on|at|with|who|that|which|behind|beside|under|near|next to|from", "is|are|was|were|should|must|will"
+PREPOSITIONS = "in|on|at|with|who|that|which|behind|beside|under|near|next to|from"
+VERBS = "is|are|was|were|should|must|will"
 AFTER_NOUN = re.compile(rf"['’]s$| (?:{PREPOSITIONS}|{VERBS}|\w+ing (?:an?|the))(?: .*|$)")
 PRONOUNS = {"it", "he", "she", "they", "him", "her", "his", "its", "them", "this", "that", "is"}  # never taken for the noun
 MIN_WORD_LETTERS = 4  # if a hint gives no name, the caption is searched for the hint's words of at least this many letters
@@ -37,9 +38,11 @@ def find_namings(hint: str) -> list[Naming]:
     """Return the names that a hint in English gives."""
     found = list[Naming]()
     for clause in re.split(r"[.;!](?:\s+|$)|,? and (?=the |an? )", hint):
-        if said := next(filter(None, (naming.search(clause) for naming in NAMING_PATTERNS)), None):
-            noun = (words_in(AFTER_NOUN.sub("", said["thing"] or "")) or [""])[-1]
-            found.append(Naming(said["name"].strip("\"“”'"), "" if noun.lower() in PRONOUNS else noun))
+        matches = (pattern.search(clause) for pattern in NAMING_PATTERNS)
+        if match := next(filter(None, matches), None):
+            noun_phrase = words_in(AFTER_NOUN.sub("", match["thing"] or ""))
+            noun = noun_phrase[-1] if noun_phrase else ""
+            found.append(Naming(match["name"].strip("\"“”'"), "" if noun.lower() in PRONOUNS else noun))
     return found
 
 
@@ -58,10 +61,10 @@ def describe_ignored_hint(caption: str, hint: str) -> str:
         missing = [naming.name for naming in namings if not has_word(caption, naming.name)]
         way_out = "write it into the caption where it belongs, or let `aiprod train --trigger` put it in front"
         return f"the model did not use the name {' or '.join(missing)}; {way_out}" if missing else ""
-    telling = [word for word in words_in(hint) if len(word) >= MIN_WORD_LETTERS and word.lower() not in STOP_WORDS]
+    keywords = [word for word in words_in(hint) if len(word) >= MIN_WORD_LETTERS and word.lower() not in STOP_WORDS]
     # A capital inside of a sentence begins a name; otherwise half of the words must be there.
     names = re.findall(r"(?<=[^\s.!?] )[A-Z]\w+", hint)
-    missing = [word for word in names or telling if not has_word(caption, word)]
-    if missing and (names or 2 * len(missing) > len(telling)):
+    missing = [word for word in names or keywords if not has_word(caption, word)]
+    if missing and (names or 2 * len(missing) > len(keywords)):
         return f"the caption lacks these words of the hint: {', '.join(missing)}; read it, or name a larger --model"
     return ""

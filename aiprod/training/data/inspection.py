@@ -55,50 +55,56 @@ def inspect_files(
     Thumbnails are taken of `videos`, but not of the files in `companions`, such as references and masks. The folder
     `inspection_cache` caches the results by content, without thumbnails. `watch` gets the fraction of the work that is done.
     """
-    longest = max(map(_bucket_seconds, buckets))
+    max_seconds = max(map(_bucket_seconds, buckets))
     files = list(dict.fromkeys((*videos, *companions)))
     with ThreadPoolExecutor(usable_cores()) as threads:
         digests = dict(zip(files, threads.map(partial(_digest_of, Digests(inspection_cache)), files), strict=True))
     # Files with equal content are decoded once. The first of them stands for all, so a file of `videos` is preferred.
     file_by_digest = {digest: file for file, digest in reversed(digests.items()) if isinstance(digest, str)}
-    seen: dict[str, Inspection | InvalidMediaError] = {
-        digest: known for digest in file_by_digest if (known := _read_cached_inspection(digest, inspection_cache)) is not None
-    }
-    uncached = {file: digest for digest, file in file_by_digest.items() if digest not in seen}
+    results: dict[str, Inspection | InvalidMediaError] = {}  # by digest
+    for digest in file_by_digest:
+        cached = _read_cached_inspection(digest, inspection_cache)
+        if cached is not None:
+            results[digest] = cached
+    uncached = {file: digest for digest, file in file_by_digest.items() if digest not in results}
     with_thumbnails = set(videos)
     done = count(1)
 
-    def look(file: Path, decode: Callable[[FrameCallback], VideoFileInfo]) -> Inspection:
-        finder = CutFinder()
+    def inspect(file: Path, decode: Callable[[FrameCallback], VideoFileInfo]) -> Inspection:
+        cut_finder = CutFinder()
         frames = list[tuple[float, Pixels]]()
         defects = DefectFinder()
 
-        def see(at: float, image: Pixels) -> None:
-            finder.add_frame(at, image)
-            if at <= longest:
+        def on_frame(seconds: float, image: Pixels) -> None:
+            cut_finder.add_frame(seconds, image)
+            if seconds <= max_seconds:
                 defects.add_frame(image)
-            if file in with_thumbnails and at <= longest:
-                frames.append((at, image))
+            if file in with_thumbnails and seconds <= max_seconds:
+                frames.append((seconds, image))
 
-        film = decode(see)
-        span = _bucket_seconds(choose_bucket(film, buckets)) if frames else 0.0
+        info = decode(on_frame)
+        trained_seconds = _bucket_seconds(choose_bucket(info, buckets)) if frames else 0.0
         found = {"has_bars": defects.has_bars, "is_blank": defects.is_blank}
         inspection = Inspection(
-            uncached[file], film, tuple(finder.cuts), _pick_evenly([image for at, image in frames if at <= span]), **found
+            uncached[file],
+            info,
+            tuple(cut_finder.cuts),
+            _pick_evenly([image for seconds, image in frames if seconds <= trained_seconds]),
+            **found,
         )
         if inspection_cache is not None:
             inspection_cache.mkdir(parents=True, exist_ok=True)
             (inspection_cache / f"{inspection.digest}.json").write_text(
-                json.dumps({"film": asdict(film), "cuts": inspection.cuts, "defects": found})
+                json.dumps({"film": asdict(info), "cuts": inspection.cuts, "defects": found})
             )
         return inspection
 
-    seen |= zip(
+    results |= zip(
         uncached.values(),
-        scan_video_files(list(uncached), side=THUMBNAIL_SIDE, inspect=look, watch=lambda: watch(next(done) / len(uncached))),
+        scan_video_files(list(uncached), side=THUMBNAIL_SIDE, inspect=inspect, watch=lambda: watch(next(done) / len(uncached))),
         strict=True,
     )
-    return {file: seen[digest] if isinstance(digest, str) else digest for file, digest in digests.items()}
+    return {file: results[digest] if isinstance(digest, str) else digest for file, digest in digests.items()}
 
 
 @contextmanager

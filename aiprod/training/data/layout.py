@@ -56,16 +56,18 @@ def find_namesake(folder: Path, stem: str, folders: FileFinder) -> Path | None:
 
 def find_excluded_files(files: Iterable[Path], root: Path) -> dict[Path, str]:
     """Return the files that must not be trained on, each with the reason: regularization images, and held-out splits."""
-    places = {file: tuple(map(str.lower, file.relative_to(root).parts)) for file in files if root in file.parents}
-    tops = {parts[0] for parts in places.values()}
-    with_train = {parts[: parts.index("train")] for parts in places.values() if "train" in parts}
-    found = dict[Path, str]()
-    for file, parts in places.items():
-        if REGULARIZATION_FOLDER.fullmatch(parts[0]) and len(tops) > 1 and len(parts) > 2 and REPEAT_FOLDER.fullmatch(parts[1]):
-            found[file] = REGULARIZATION_REASON
-        elif any(part in OTHER_SPLITS and parts[:at] in with_train for at, part in enumerate(parts)):
-            found[file] = HELD_OUT_REASON
-    return found
+    parts_by_file = {file: tuple(map(str.lower, file.relative_to(root).parts)) for file in files if root in file.parents}
+    top_folders = {parts[0] for parts in parts_by_file.values()}
+    parents_of_train = {parts[: parts.index("train")] for parts in parts_by_file.values() if "train" in parts}
+    reasons = dict[Path, str]()
+    for file, parts in parts_by_file.items():
+        # kohya keeps regularization images as reg/10_woman/a.png, beside the folder of the subject's images.
+        is_in_repeat_folder = len(parts) > 2 and REPEAT_FOLDER.fullmatch(parts[1])
+        if REGULARIZATION_FOLDER.fullmatch(parts[0]) and is_in_repeat_folder and len(top_folders) > 1:
+            reasons[file] = REGULARIZATION_REASON
+        elif any(part in OTHER_SPLITS and parts[:depth] in parents_of_train for depth, part in enumerate(parts)):
+            reasons[file] = HELD_OUT_REASON
+    return reasons
 
 
 def find_files(folder: Path, names: Iterable[str], folders: FileFinder) -> dict[str, Path]:

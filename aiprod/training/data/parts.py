@@ -23,29 +23,31 @@ TOLERANCE_FRACTION = 0.1  # or within this fraction of the duration
 MIN_MILLISECONDS = 500  # a range whose end minus start is below this number is never read as milliseconds
 
 
-def columns_selecting_part(cells: Mapping[str, str], film: VideoFileInfo) -> list[str]:
-    """Return the columns that select only a part of the file `film`; none if the row means the whole file.
+def columns_selecting_part(cells: Mapping[str, str], info: VideoFileInfo) -> list[str]:
+    """Return the columns that select only a part of the file that `info` describes; none if the row means the whole file.
 
     `cells` has the row's text for each of `PART_COLUMNS` that the table has.
     """
-    numbers = {column: found for column, cell in cells.items() if (found := _numbers_in(cell))}
-    columns = [CROP_COLUMN] if _is_partial_crop(numbers.get(CROP_COLUMN, []), film) else []
-    if film.num_frames == 1:
+    parsed = {column: _numbers_in(cell) for column, cell in cells.items()}
+    numbers = {column: found for column, found in parsed.items() if found}
+    columns = [CROP_COLUMN] if _is_partial_crop(numbers.get(CROP_COLUMN, []), info) else []
+    if info.num_frames == 1:
         return columns
     # The row's time ranges, as [start, end] in an unknown unit, keyed by the columns that state them.
-    spans: dict[tuple[str, ...], list[float]] = {
+    ranges: dict[tuple[str, ...], list[float]] = {
         (column,): numbers[column][:2] for column in RANGE_COLUMNS if len(numbers.get(column, ())) > 1
     }
-    start, end = (next((column for column in known if column in numbers), "") for known in (START_COLUMNS, END_COLUMNS))
+    start = next((column for column in START_COLUMNS if column in numbers), "")
+    end = next((column for column in END_COLUMNS if column in numbers), "")
     if start or end:
-        spans[tuple(filter(None, (start, end)))] = [numbers.get(start, [0.0])[0], numbers.get(end, [inf])[0]]
-    for names, (begins, stated_end) in spans.items():
+        ranges[tuple(filter(None, (start, end)))] = [numbers.get(start, [0.0])[0], numbers.get(end, [inf])[0]]
+    for names, (begins, stated_end) in ranges.items():
         ends = stated_end if stated_end > begins else inf  # -1 and 0 stand for the file's end
         # A range selects a part if it matches the file's duration in no possible unit, and starts inside the file in some unit.
-        units = _units_of(names[0], cells[names[0]], length=ends - begins, film=film)
+        units = _units_of(names[0], cells[names[0]], length=ends - begins, info=info)
         ranges_in_seconds = [(begins * unit, ends * unit) for unit in units]
-        is_whole = any(_is_whole(*reading, film=film) for reading in ranges_in_seconds)
-        if not is_whole and any(at < film.seconds for at, _ in ranges_in_seconds):
+        is_whole = any(_is_whole(*reading, film=info) for reading in ranges_in_seconds)
+        if not is_whole and any(at < info.seconds for at, _ in ranges_in_seconds):
             columns += names
     return columns
 
@@ -55,9 +57,9 @@ def _numbers_in(cell: str) -> list[float]:
     return [sum(float(part) * 60**place for place, part in enumerate(number.split(":")[::-1][:3])) for number in found]
 
 
-def _units_of(column: str, cell: str, *, length: float, film: VideoFileInfo) -> Iterator[float]:
+def _units_of(column: str, cell: str, *, length: float, info: VideoFileInfo) -> Iterator[float]:
     """Yield the seconds of each unit that a column may count in."""
-    frame = film.seconds / film.num_frames
+    frame = info.seconds / info.num_frames
     if "frame" in column:
         yield frame
     elif column.endswith("_ms"):

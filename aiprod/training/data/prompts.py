@@ -9,15 +9,18 @@ from aiprod.training.data.triggers import PLACEHOLDER, with_trigger
 from aiprod_components.families.base import Family
 
 
-def with_prompts(row: Row, family: Family, *, trigger: str | None = None, common: str | None = None) -> Row:
+def with_prompts(row: Row, family: Family, *, trigger: str | None = None, default_caption: str | None = None) -> Row:
     """Return the row with its captions turned into training prompts, and with a note for each caption that loses text.
 
-    `common` is the caption for a row that has none of its own.
+    `default_caption` is the caption for a row that has none of its own.
     """
-    captions = row.captions or ((normalize_caption(common),) if common else ())
+    captions = row.captions
+    if not captions and default_caption:
+        captions = (normalize_caption(default_caption),)
     if not captions:
         return row
-    first, *others = prompts = [as_prompt(caption, family, trigger=trigger) for caption in captions]
+    prompts = [as_prompt(caption, family, trigger=trigger) for caption in captions]
+    first, *others = prompts
     unshortened = (with_trigger(caption, trigger) if trigger else caption for caption in captions)
     notes = dict.fromkeys(note for caption, prompt in zip(unshortened, prompts, strict=True) for note in _notes(caption, prompt, family))
     return replace(row, caption=first, other_captions=tuple(others), notes=(*row.notes, *notes))
@@ -29,8 +32,9 @@ def as_prompt(caption: str, family: Family, *, trigger: str | None) -> str:
     maximum = family.limits.max_prompt_bytes
     if not trigger:
         return _shorten(caption, maximum)
+    shortened = _shorten(with_trigger(caption, trigger), maximum)
     # Add the trigger again after shortening, since its only occurrence may have been in the part that was cut off.
-    return _shorten(with_trigger(_shorten(with_trigger(caption, trigger), maximum), trigger), maximum)
+    return _shorten(with_trigger(shortened, trigger), maximum)
 
 
 def _shorten(text: str, maximum: int) -> str:
@@ -58,7 +62,7 @@ def _notes(caption: str, prompt: str, family: Family) -> Iterator[str]:
         prompt_size = len(prompt.encode())
         maximum = family.limits.max_prompt_bytes
         yield f"its caption is too long: {size} bytes, and {family.name} takes {maximum}; the first {prompt_size} are trained"
-    if unread := family.truncation(prompt):
-        yield f"the end of its caption is not read: {unread}"
+    if truncation := family.truncation(prompt):
+        yield f"the end of its caption is not read: {truncation}"
     if PLACEHOLDER.search(prompt):
         yield "its caption has [trigger], which `aiprod train --trigger WORD` replaces"

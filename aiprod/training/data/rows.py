@@ -61,7 +61,8 @@ MAX_SHOWN_COLUMNS = 12  # max number of ignored columns that a note lists
 NUMBERED_CAPTION = re.compile(r"(caption|prompt|text)[ _.-]?\d+", re.IGNORECASE)
 TABLE_STEMS = ("metadata", "captions", "dataset")  # a table with one of these file names lists the clips of its folder
 TEXT_TABLES = tuple(f"{name}.txt" for name in TABLE_STEMS)
-VIDEO_LISTS, PROMPT_LISTS = ("videos.txt", "images.txt"), ("prompts.txt", "prompt.txt")  # text files with one line per clip
+VIDEO_LISTS = ("videos.txt", "images.txt")  # text files with one clip's file name per line
+PROMPT_LISTS = ("prompts.txt", "prompt.txt")  # text files with one clip's caption per line
 # "reference" and "mask": subfolders whose files belong to the clip of the same name.
 COMPANION_FOLDERS = tuple(kind.name for kind in COMPANIONS)
 # A reason for leaving a clip out.
@@ -127,9 +128,9 @@ def read_rows(source: Path, *, encoding: str | None = None) -> list[Row]:
     return [replace(row, error=aside[row.video]) if row.video in aside else row for row in rows]
 
 
-def check_text_encoding(rows: Sequence[Row], *, noted: Sequence[Mapping[str, Any]] = ()) -> None:
-    """Raise EncodingError if a caption or a table cannot be decoded, unless a run has `noted` that it leaves the clip out."""
-    left_out = {line["video"] for line in noted if line.get("reason") is not None}
+def check_text_encoding(rows: Sequence[Row], *, recorded: Sequence[Mapping[str, Any]] = ()) -> None:
+    """Raise EncodingError if a caption or a table cannot be decoded, unless the run's `recorded` clips leave that clip out."""
+    left_out = {line["video"] for line in recorded if line.get("reason") is not None}
     if failed := [row for row in rows if row.needs_encoding and row.name not in left_out]:
         more = f" and {len(failed) - 1} more" if failed[1:] else ""
         raise EncodingError(f"{failed[0].name}{more}: {failed[0].error}", field="encoding")
@@ -386,7 +387,7 @@ def _with_parts(rows: Sequence[Row], records: Sequence[Record], table: Path) -> 
     def completed(row: Row, own: Mapping[str, str]) -> Row:
         if not own or len(parts[row.video]) == 1 or row.error or not row.caption:
             return replace(row, part=tuple(own.items()))
-        way_out = "save each part as a file of its own, or divide the film with `aiprod data split`"
+        way_out = "save each part as a file of its own, or split the video with `aiprod data split`"
         return replace(
             row, error=f"has several parts by the column {', '.join(own)} of {printable_name(table.name)}, which is not read; {way_out}"
         )

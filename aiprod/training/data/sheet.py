@@ -38,17 +38,17 @@ def make_sheet(clips: Sequence[Clip]) -> Image.Image | None:
     return sheet
 
 
-def choose_sheet_path(clips: Path, rows: Sequence[Row], *, named: Path | None) -> Path:
-    """Return the path to write the sheet to: `named` if given, or else a path beside the dataset `clips`.
+def choose_sheet_path(dataset: Path, rows: Sequence[Row], *, requested: Path | None) -> Path:
+    """Return the path to write the sheet to: `requested` if given, or else a path beside the `dataset`.
 
     The default path overwrites none of the user's images, only an earlier sheet. Raises InvalidRequestError if
-    `named` cannot be used.
+    `requested` cannot be used.
     """
-    if named is not None:
+    if requested is not None:
         inputs = (file for row in rows for file in (row.video, row.reference, row.mask, row.first_frame))
-        check_output(named, inputs=() if has_sheet_mark(named) else (clips, *inputs), field="sheet")
-        return named
-    source = Path(os.path.normpath(clips.absolute()))
+        check_output(requested, inputs=() if has_sheet_mark(requested) else (dataset, *inputs), field="sheet")
+        return requested
+    source = Path(os.path.normpath(dataset.absolute()))
     stems = (source.stem if number == 1 else f"{source.stem}-{number}" for number in count(1))
     files = (source.parent / f"{stem}{SHEET_ENDING}" for stem in stems)
     return next(file for file in files if not os.path.lexists(file) or has_sheet_mark(file))

@@ -39,17 +39,17 @@ class SplitSummary:
     troubles: list[str] = field(default_factory=list[str])  # messages about parts of the film that could not be used
 
 
-def split_video(film: Path, name_clip: Callable[[int], Path], *, longest: float, side: int, watch: Callable[[float], None]) -> SplitSummary:
+def split_video(film: Path, clip_path: Callable[[int], Path], *, longest: float, side: int, watch: Callable[[float], None]) -> SplitSummary:
     """Write a film's clips, each at most `longest` seconds long and with at most `side` pixels on its shorter side.
 
-    `name_clip` returns the path for a clip's number, which starts at 1. Existing clips are not rewritten, so a second
+    `clip_path` returns the path for a clip's number, which starts at 1. Existing clips are not rewritten, so a second
     call resumes. `watch` gets the seconds of film read so far.
 
     Raises InvalidMediaError if no frame can be read, or if the decoder process dies, for example because it was
     killed.
     """
-    with TemporaryFile(dir=name_clip(1).parent) as spool, open_archive(film, side=side) as archive:
-        writer = _ClipWriter(archive, SceneSplitter(spool, longest=longest), name_clip, longest=longest)
+    with TemporaryFile(dir=clip_path(1).parent) as spool, open_archive(film, side=side) as archive:
+        writer = _ClipWriter(archive, SceneSplitter(spool, longest=longest), clip_path, longest=longest)
         try:
             for event in archive:
                 writer.take(event)
@@ -58,7 +58,7 @@ def split_video(film: Path, name_clip: Callable[[int], Path], *, longest: float,
             if not writer.has_frames:
                 raise
             problem = f"{error.problem} after {writer.seconds:.2f} s"
-            raise InvalidMediaError(problem, field=error.field, hint="repeat the command, or convert the film") from error
+            raise InvalidMediaError(problem, field=error.field, hint="repeat the command, or convert the video") from error
         writer.end()
     return writer.outcome
 
@@ -91,7 +91,7 @@ class _ClipWriter:
             self._damage = self._damage or event.reason
             self._write_all(self._scenes.end())
         else:
-            self._note(f"its sound is left out where it cannot be read: {event.reason}")
+            self._note(f"its audio is left out where it cannot be read: {event.reason}")
 
     def end(self) -> None:
         self._write_all(self._scenes.end())

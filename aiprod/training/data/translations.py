@@ -27,7 +27,8 @@ class Translations(Strict):
 
     def adding(self, caption: str, language: str, text: str) -> "Translations":
         """Return a copy with `text` as the translation of `caption`, which becomes the current caption."""
-        earlier = {other: texts for other, texts in (self.earlier | {self.caption: self.languages}).items() if other != caption}
+        by_caption = self.earlier | {self.caption: self.languages}
+        earlier = {other: texts for other, texts in by_caption.items() if other != caption}
         return Translations(caption=caption, languages=self.of(caption) | {language: text}, earlier=earlier)
 
 

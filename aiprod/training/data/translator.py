@@ -24,12 +24,15 @@ ANNOUNCEMENT = re.compile(r"^[^:\n]*\btranslat(ion|ed)\b[^:\n]*:\**", re.IGNOREC
 QUOTED = re.compile(r'["“„«「]([^"“”„«»「」]*)["”“»」]')
 
 
-def parse_languages(listed: str) -> list[str]:
+def parse_languages(text: str) -> list[str]:
     """Return the English names for a list such as "de, Swahili". Raises InvalidRequestError for a code that is not known here."""
     known = {key.casefold(): each.name for each in languages().values() for key in (each.code, each.name)}
-    entries = [entry.split() for entry in re.split("[,;]", listed)]
+    entries = [entry.split() for entry in re.split("[,;]", text)]
     # Split an entry into words only if all are codes: "de ja" is two languages, but "Swiss German" is one.
-    words = [word for entry in entries for word in (entry if all(map(LANGUAGE_CODE.fullmatch, entry)) else [" ".join(entry)])]
+    words = list[str]()
+    for entry in entries:
+        are_codes = all(map(LANGUAGE_CODE.fullmatch, entry))
+        words += entry if are_codes else [" ".join(entry)]
     for word in words:
         if LANGUAGE_CODE.fullmatch(word) and word.casefold() not in known:
             way_out = f"write the language's English name, such as Dutch, or one of {', '.join(languages())}"
@@ -39,8 +42,8 @@ def parse_languages(listed: str) -> list[str]:
 
 def find_untranslated(rows: Sequence[Row], wanted: Sequence[str]) -> list[Row]:
     """Return the clips that lack one of these languages. Of several rows for one file, only the first is translated."""
-    firsts = {row.video: row for row in reversed(rows) if row.caption and not row.error}
-    return [row for row in reversed(firsts.values()) if set(wanted) - set(row.languages)]
+    first_rows = {row.video: row for row in reversed(rows) if row.caption and not row.error}
+    return [row for row in reversed(first_rows.values()) if set(wanted) - set(row.languages)]
 
 
 def translate_captions(rows: Sequence[Row], captioner: Captioner, *, wanted: Sequence[str], watch: Callable[[int], None]) -> dict[str, str]:

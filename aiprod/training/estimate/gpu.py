@@ -33,8 +33,8 @@ class TargetDevice:
     def speed(self, precision: str) -> float:
         """Return the FLOP/s that training reaches on this device, or nan if that is unknown."""
         if self.sheet is not None:
-            # FLOPS_UTILIZATION is the fraction of the data sheet's peak TFLOP/s that training achieves.
-            return FLOPS_UTILIZATION * 1e12 * ((self.sheet.tflops if precision == "bfloat16" else self.sheet.float32) or nan)
+            peak_tflops = self.sheet.tflops if precision == "bfloat16" else self.sheet.float32
+            return FLOPS_UTILIZATION * 1e12 * (peak_tflops or nan)
         return nan if self.measured is None else measured_speed(self.measured, precision)
 
 
@@ -58,11 +58,11 @@ def _device_of(recipe: ModelRecipe) -> TargetDevice:
     if kind not in ("cpu", "cuda"):
         return TargetDevice(recipe.device, requested_budget, measured=recipe.device)
     if (free := free_memory(recipe.device)) is None:
-        return TargetDevice("a GPU of another machine" if requested_budget is None else f"a card of {recipe.memory:g} GB", requested_budget)
+        name = "a GPU of another machine" if requested_budget is None else f"a GPU of {recipe.memory:g} GB"
+        return TargetDevice(name, requested_budget)
     name = torch.cuda.get_device_name(recipe.device)
-    memory_budget = (
-        free / ALLOCATOR_OVERHEAD if requested_budget is None else min(free / ALLOCATOR_OVERHEAD, requested_budget)
-    )  # `free` already excludes CUDA's own overhead
+    usable = free / ALLOCATOR_OVERHEAD  # `free` already excludes CUDA's own overhead
+    memory_budget = usable if requested_budget is None else min(usable, requested_budget)
     here = TargetDevice(name, memory_budget, measured=recipe.device, has_bfloat16=not lacks_bfloat16(recipe.device))
     with suppress(InvalidRequestError):
         if (gpu := find_gpu(name, also=OLDER_GPUS)).tflops:

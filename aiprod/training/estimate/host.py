@@ -57,14 +57,15 @@ def host_costs(recipe: ModelRecipe, footage: Footage | None) -> HostCosts:
     """
     if footage is None:
         # The costs of work on resized frames are scaled by the recipe's frame area, relative to the measured one.
-        area = recipe.size.width * recipe.size.height / (SPECIFIED.model.video.width * SPECIFIED.model.video.height)
+        area_ratio = recipe.size.width * recipe.size.height / (SPECIFIED.model.video.width * SPECIFIED.model.video.height)
         return TYPICAL_COSTS.model_copy(
-            update={name: area * getattr(TYPICAL_COSTS, name) for name in ("halving", "edges", "storing", "drawing")}
+            update={name: area_ratio * getattr(TYPICAL_COSTS, name) for name in ("halving", "edges", "storing", "drawing")}
         )
     clips = _choose_timed_clips(recipe, footage)
     # The cache key: this machine, the model, and the clips that are timed.
-    timed = (platform.node(), recipe.new_model, [(span.name, span.video, span.has_audio) for spans in clips for span in spans])
-    file = default_inspection_cache() / f"costs-{hashlib.sha256(repr(timed).encode()).hexdigest()[:32]}.json"
+    key = (platform.node(), recipe.new_model, [(span.name, span.video, span.has_audio) for spans in clips for span in spans])
+    digest = hashlib.sha256(repr(key).encode()).hexdigest()[:32]
+    file = default_inspection_cache() / f"costs-{digest}.json"
     with suppress(OSError, ValueError):
         return HostCosts.model_validate_json(file.read_bytes())
     costs = _measure(recipe, clips)

@@ -43,7 +43,7 @@ CONTROLS = ("canny", "flow", *OPTIONAL_CONTROLS)  # the in-context LoRAs
 PARTS_WITH_OWN_LATENTS = (*CONTROLS, *CAMERAS)  # parts that encode their own version of the clips, such as edges
 # Parts that train on the cached latents of whole spans.
 PARTS_ON_LATENTS = (*PHASES, "refiner", "distilled", *PARTS_WITH_OWN_LATENTS, "sound", "listening")
-PARTS_ON_CROPS = ("vae", "upsampler", "preview", "tiny_decoder")  # parts that train on windows: small crops of decoded frames
+PARTS_ON_CROPS = ("vae", "upsampler", "preview", "tiny_decoder")  # parts that train on small crops of decoded frames
 FLOAT16_BYTES = 2  # bytes per cached value (float16)
 
 
@@ -189,7 +189,7 @@ class RunNeeds:
         denoiser = FLOAT32_BYTES * self.steps["simple"].trained
         return {
             "latents": frame * (with_stills * (frames + KEYFRAMES) + (controls + lessons) * frames),
-            "captions and sounds": amount.captions * CAPTION_TOKENS * TEXT_ENCODER.hidden * FLOAT32_BYTES + audio,
+            "captions and audio": amount.captions * CAPTION_TOKENS * TEXT_ENCODER.hidden * FLOAT32_BYTES + audio,
             "checkpoints": MAX_CHECKPOINTS * max(step.checkpoint for step in self.steps.values()),
             # Each part stores its own weights, and the model's folder has a copy of the final ones.
             "weights": FLOAT32_BYTES * sum(step.trained for step in self.steps.values()) + 1.5 * denoiser + 3 * TEXT_ENCODER_BYTES,

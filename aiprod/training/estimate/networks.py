@@ -47,10 +47,14 @@ class LayerCost:
         )
 
     def __mul__(self, times: int) -> "LayerCost":
-        weights, flops, activations, count, buffers = (
-            times * each for each in (self.weights, self.flops, self.activations, self.count, self.buffers)
+        return LayerCost(
+            times * self.weights,
+            times * self.flops,
+            times * self.activations,
+            times * self.count,
+            times * self.buffers,
+            self.largest if times else 0,
         )
-        return LayerCost(weights, flops, activations, count, buffers, self.largest if times else 0)
 
 
 def _matmul_cost(weights: float, *, positions: float, activations: float = 0) -> LayerCost:
@@ -58,16 +62,18 @@ def _matmul_cost(weights: float, *, positions: float, activations: float = 0) ->
     return LayerCost(weights, 2 * weights * positions, activations, count=1)
 
 
-def _residual_block_cost(width: int, *, kernel: int, positions: int, number: int, norms: int = 2, padded: float = 1) -> LayerCost:
+def _residual_block_cost(
+    width: int, *, kernel: int, positions: int, value_bytes: int, norms: int = 2, padding_factor: float = 1
+) -> LayerCost:
     """Count a residual block of two convolutions, each with `width` channels and `kernel` taps (27 for 3x3x3).
 
-    `number` is the bytes per value in matrix products; the `norms` always compute in float32. `padded` is the factor
+    `value_bytes` is the bytes per value in matrix products; the `norms` always compute in float32. `padding_factor` is the factor
     by which padding enlarges a convolution's input.
     """
     size = width * positions
-    # Saved for the backward pass: two float32 tensors per norm (one of `number` bytes where a norm is absent), and
+    # Saved for the backward pass: two float32 tensors per norm (one of `value_bytes` bytes where a norm is absent), and
     # the padded input of each convolution.
-    activations = size * (norms * 2 * FLOAT32_BYTES + (2 - norms) * number + 2 * padded * number)
+    activations = size * (norms * 2 * FLOAT32_BYTES + (2 - norms) * value_bytes + 2 * padding_factor * value_bytes)
     return _matmul_cost(kernel * width**2, positions=positions) * 2 + LayerCost(
         activations=activations, count=2, largest=FLOAT32_BYTES * size
     )
@@ -87,7 +93,7 @@ def vae_layers(config: VideoVAEConfig, clip: Grid, *, number: int) -> tuple[Laye
         width = width // stride[2]
         positions = frames * height * width
         padded = (frames + 2) / frames
-        residual = _residual_block_cost(wide, kernel=27, positions=positions, number=number, padded=padded) * blocks
+        residual = _residual_block_cost(wide, kernel=27, positions=positions, value_bytes=number, padding_factor=padded) * blocks
         encoder += residual + _matmul_cost(
             channels * wide * 16 * (4 if stride[0] == 2 else 3), positions=positions, activations=number * given
         )
@@ -155,7 +161,7 @@ def upsampler_layers(config: UpsamplerConfig, low: Grid, *, number: int) -> Laye
     layers = _matmul_cost(27 * latents * wide + 4 * wide**2, positions=few, activations=number * few * (latents + wide))
     layers += _matmul_cost(27 * wide * latents, positions=many, activations=many * (2 * number * wide + 4 * FLOAT32_BYTES * latents))
     for positions in (few, many):
-        layers += _residual_block_cost(wide, kernel=27, positions=positions, number=number) * config.blocks
+        layers += _residual_block_cost(wide, kernel=27, positions=positions, value_bytes=number) * config.blocks
     return layers + LayerCost(buffers=mapped, flops=2 * mapped * few)
 
 
@@ -166,12 +172,12 @@ def audio_vae_layers(config: AudioVAEConfig, *, latents: int, number: int) -> La
         2 * 3 * 2 * config.bands * wide, positions=frames, activations=frames * (3 * number * wide + 8 * FLOAT32_BYTES * config.bands)
     )
     layers += _matmul_cost(9 * config.latent_channels * wide, positions=latents, activations=2 * number * wide * latents)
-    layers += _residual_block_cost(wide, kernel=3, positions=frames, number=number, norms=1)
-    layers += _residual_block_cost(wide, kernel=3, positions=latents, number=number, norms=1) * 2
+    layers += _residual_block_cost(wide, kernel=3, positions=frames, value_bytes=number, norms=1)
+    layers += _residual_block_cost(wide, kernel=3, positions=latents, value_bytes=number, norms=1) * 2
     for fewer in (frames // 2**level for level in range(1, config.halvings + 1)):
         layers += _matmul_cost(4 * wide**2, positions=fewer, activations=1.5 * number * wide * fewer) * 2
         for positions in (fewer, 2 * fewer):
-            layers += _residual_block_cost(wide, kernel=3, positions=positions, number=number, norms=1)
+            layers += _residual_block_cost(wide, kernel=3, positions=positions, value_bytes=number, norms=1)
     return layers
 
 
@@ -183,7 +189,7 @@ def vocoder_layers(config: VocoderConfig, *, frames: int, number: int) -> LayerC
     ends = _matmul_cost(
         wide * (5 * config.bands + bins), positions=positions, activations=positions * (number * wide + 5 * FLOAT32_BYTES * bins)
     )
-    return ends + _residual_block_cost(wide, kernel=3, positions=positions, number=number, norms=1) * config.blocks
+    return ends + _residual_block_cost(wide, kernel=3, positions=positions, value_bytes=number, norms=1) * config.blocks
 
 
 def backbone_layers(config: BackboneConfig, *, tokens: int, guides: int = 0) -> LayerCost:

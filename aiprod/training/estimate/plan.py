@@ -54,7 +54,9 @@ def fit_recipe(recipe: ModelRecipe, footage: Footage | None, wishes: Mapping[str
     recipe = planner.with_precision(recipe)
     if "time" in wishes and recipe.time is not None:
         return planner.with_time(recipe, parse_duration(recipe.time))
-    return recipe if planner.target.memory_budget is None else planner.with_saving(planner.with_memory(recipe))
+    if planner.target.memory_budget is None:
+        return recipe
+    return planner.with_checkpoint_interval(planner.with_memory(recipe))
 
 
 def estimate_needs(recipe: ModelRecipe, footage: Footage | None, target: TargetDevice) -> RunNeeds:
@@ -95,7 +97,7 @@ class _Planner:
             raise self._too_large(recipe)
         return fitted
 
-    def with_saving(self, recipe: ModelRecipe) -> ModelRecipe:
+    def with_checkpoint_interval(self, recipe: ModelRecipe) -> ModelRecipe:
         """Save less often where a checkpoint takes long. A resumed run keeps its own interval."""
         is_chosen = recipe.save_every_seconds != ModelRecipe.model_fields["save_every_seconds"].default
         if "save_every_seconds" in self.wishes or (is_chosen and not GPU_SETTINGS & self.wishes.keys()):
@@ -110,14 +112,14 @@ class _Planner:
         """Return the recipe at the largest resolution that gets enough steps in this time, or else at the smallest."""
         if not self.target.is_timed:
             raise InvalidRequestError(
-                f"time needs the speed of a card, and that of {self.target.name} is not known; name one, such as card=gtx1070, or "
+                f"time needs the speed of a GPU, and that of {self.target.name} is not known; name one, such as card=gtx1070, or "
                 "give --steps instead",
                 field="time",
             )
         best = None
         for sized in self._sizes(recipe):
             if (fitted := self._fitted(sized)) is not None:
-                best = self._needs(self._with_steps(self.with_saving(fitted), seconds))
+                best = self._needs(self._with_steps(self.with_checkpoint_interval(fitted), seconds))
                 if best.seconds <= seconds and has_enough_training(best):
                     break
         if best is None:
@@ -234,7 +236,7 @@ class _Planner:
         for name in reversed(list(SIZES)[: list(SIZES).index(recipe.new_model)]):
             if free._fitted(recipe.model_copy(update={"new_model": name, "size": SIZES[name].model.video})) is not None:
                 return f"begin a run with --new-model {name} at its own size{also}"
-        return "no size of model fits, so take a card with more memory, or device=cpu without card and memory"
+        return "no size of model fits, so use a GPU with more memory, or device=cpu without card and memory"
 
 
 def _with_parts(recipe: ModelRecipe, changes: Mapping[str, Mapping[str, Any]]) -> ModelRecipe:

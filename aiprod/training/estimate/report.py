@@ -24,20 +24,20 @@ def summary_lines(needs: RunNeeds, target: TargetDevice, parts: Sequence[str]) -
     """Return the plan's summary as (label, text) pairs: the run's settings and needs. `parts` are those still to be trained."""
     recipe = needs.recipe
     settings = [recipe.precision, *(name for name in ("checkpointing", "offloaded") if getattr(recipe, name))]
-    memory_budget = "" if target.memory_budget is None else f", of {format_bytes(target.memory_budget)} that tensors may take"
+    budget_text = "" if target.memory_budget is None else f", of {format_bytes(target.memory_budget)} that tensors may take"
     peak = max(step.peak for step in needs.steps.values())
-    memory = {"memory": f"{format_bytes(peak)} on the card{memory_budget}", "main memory": format_bytes(needs.ram_bytes)}
+    memory = {"memory": f"{format_bytes(peak)} on the GPU{budget_text}", "RAM": format_bytes(needs.ram_bytes)}
     if target.measured == "cpu":
         # On a CPU, the tensors are in RAM too, so there is only one figure.
         memory = {"memory": format_bytes(_ram_on_cpu(needs))}
-    files = ", ".join(f"{kind} {format_bytes(size)}" for kind, size in needs.disk.items())
+    disk_text = ", ".join(f"{kind} {format_bytes(size)}" for kind, size in needs.disk.items())
     computed = {
-        "passes": f"{_format_count(needs.epochs)} over {_format_length(needs.amount.seconds)} of clips, by the five phases",
+        "epochs": f"{_format_count(needs.epochs)} over {_format_length(needs.amount.seconds)} of clips, by the five phases",
         **memory,
-        "disk": f"{format_bytes(sum(needs.disk.values()))}: {files}",
+        "disk": f"{format_bytes(sum(needs.disk.values()))}: {disk_text}",
     }
     return [
-        ("card", f"{target.name}: {', '.join(settings)}; a checkpoint every {format_duration(recipe.save_every_seconds)}"),
+        ("GPU", f"{target.name}: {', '.join(settings)}; a checkpoint every {format_duration(recipe.save_every_seconds)}"),
         *((name, f"{value} (computed)") for name, value in computed.items()),
         *([] if recipe.hours is None else [("splitting", _describe_splitting(needs))]),
         *([("host", _describe_host_time(needs, parts))] if parts else []),
@@ -52,9 +52,8 @@ def part_rows(needs: RunNeeds, parts: Sequence[str]) -> list[tuple[str, ...]]:
         settings = needs.recipe.parts[part]
         seconds = needs.seconds_of(part)
         counts = (settings.steps, settings.batch, settings.rows)
-        rows.append(
-            (part, *map(str, counts), format_bytes(needs.steps[part].peak), "-" if isnan(needs.speed) else format_duration(seconds))
-        )
+        time_text = "-" if isnan(needs.speed) else format_duration(seconds)
+        rows.append((part, *map(str, counts), format_bytes(needs.steps[part].peak), time_text))
     return rows
 
 
@@ -62,25 +61,25 @@ def time_budget_warnings(needs: RunNeeds) -> list[str]:
     """Return a warning if the recipe's time budget allows too little training; otherwise an empty list."""
     if needs.recipe.time is None or has_enough_training(needs):
         return []
-    seen = f"see each clip fewer than {MIN_EPOCHS:g} times" if needs.epochs < MIN_EPOCHS else "take few of their default steps"
-    return [f"in {needs.recipe.time} the phases {seen}; more time, a smaller size or a smaller --new-model would learn more"]
+    problem = f"see each clip fewer than {MIN_EPOCHS:g} times" if needs.epochs < MIN_EPOCHS else "take few of their default steps"
+    return [f"in {needs.recipe.time} the phases {problem}; more time, a smaller size or a smaller --new-model would learn more"]
 
 
 def machine_warnings(needs: RunNeeds, *, folder: Path) -> list[str]:
     """Return warnings for the RAM and the disk that this machine lacks for a run that begins in `folder`."""
-    lacks = list[str]()
+    warnings = list[str]()
     memory = _ram_on_cpu(needs) if needs.recipe.device == "cpu" else needs.ram_bytes
     is_elsewhere = needs.workers > 1 and "RAY_ADDRESS" in os.environ
     if memory > total_bytes() and not is_elsewhere:
-        lacks.append(
+        warnings.append(
             f"the run needs about {format_bytes(memory)} of RAM, and this machine has {format_bytes(total_bytes())}; under WSL, "
             "raise `memory` in .wslconfig"
         )
     disk = sum(needs.disk.values())
     free = shutil.disk_usage(next(place for place in (folder.absolute(), *folder.absolute().parents) if place.exists())).free
     if disk > free and not folder.exists():  # a resumed run has already written some of it
-        lacks.append(f"the run writes about {format_bytes(disk)}, and {format_bytes(free)} are free; name a --folder on a larger disk")
-    return lacks
+        warnings.append(f"the run writes about {format_bytes(disk)}, and {format_bytes(free)} are free; name a --folder on a larger disk")
+    return warnings
 
 
 def _ram_on_cpu(needs: RunNeeds) -> float:

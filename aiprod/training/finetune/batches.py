@@ -34,19 +34,19 @@ class Batches:
             self._buckets.setdefault(Bucket(example.video, example.audio is not None), []).append(example)
         buckets = list(self._buckets)
         # The bucket of each step.
-        self._drawn = random.Random(seed).choices(buckets, weights=[len(self._buckets[bucket]) for bucket in buckets], k=steps)
+        self._step_buckets = random.Random(seed).choices(buckets, weights=[len(self._buckets[bucket]) for bucket in buckets], k=steps)
         counts = Counter[Bucket]()
-        self._earlier = list[int]()  # for each step, the number of earlier steps with the same bucket
-        for bucket in self._drawn:
-            self._earlier.append(counts[bucket])
+        self._bucket_uses = list[int]()  # for each step, the number of earlier steps with the same bucket
+        for bucket in self._step_buckets:
+            self._bucket_uses.append(counts[bucket])
             counts[bucket] += 1
 
     def at(self, step: int) -> list[Example]:
         """Return the clips of a step. If the bucket has fewer clips than the batch size, the batch is smaller."""
-        bucket = self._drawn[step]
+        bucket = self._step_buckets[step]
         clips = self._buckets[bucket]
         size = min(self._size, len(clips))
-        first = self._earlier[step] * size
+        first = self._bucket_uses[step] * size
         # `number` counts the clips taken from this bucket over the whole run. It gives the epoch, and the position in
         # that epoch's order.
         return [clips[self._order(bucket, number // len(clips))[number % len(clips)]] for number in range(first, first + size)]
@@ -60,6 +60,7 @@ class Batches:
         return self._buckets[bucket][: self._size]
 
     @lru_cache(maxsize=64)  # noqa: B019 - as long as the run
-    def _order(self, bucket: Bucket, lap: int) -> list[int]:
-        """Return the shuffled indices of a bucket's clips for the epoch `lap`."""
-        return random.Random(f"{self._seed}/{bucket.video}/{lap}").sample(range(len(self._buckets[bucket])), len(self._buckets[bucket]))
+    def _order(self, bucket: Bucket, epoch: int) -> list[int]:
+        """Return the shuffled indices of a bucket's clips for one epoch."""
+        count = len(self._buckets[bucket])
+        return random.Random(f"{self._seed}/{bucket.video}/{epoch}").sample(range(count), count)

@@ -3,7 +3,7 @@
 A run identifies its dataset by the content, captions and buckets (training sizes) of the clips that it uses. Paths,
 names, order and files that are left out do not matter. So two runs with the same clips take the same steps.
 
-The clips are recorded ("noted") in the run's data.jsonl at each start.
+The clips are recorded in the run's data.jsonl at each start.
 """
 
 from collections import Counter, defaultdict
@@ -52,13 +52,13 @@ def check_dataset(recipe: TuningRecipe, family: Family, watcher: Watcher, *, fol
             f"{recipe.data} does not exist; name the place that the clips have now: aiprod train {folder} data=CLIPS", field="data"
         )
     rows = read_rows(Path(recipe.data), encoding=recipe.encoding)
-    rows = [with_prompts(row, family, trigger=recipe.trigger, common=recipe.caption) for row in rows]
-    earlier = read_recorded_clips(folder)
-    rows = allow_recorded_files(rows, earlier)
+    rows = [with_prompts(row, family, trigger=recipe.trigger, default_caption=recipe.caption) for row in rows]
+    recorded = read_recorded_clips(folder)
+    rows = allow_recorded_files(rows, recorded)
     # A recipe without `directory` is from an early release, which read datasets by other rules.
     if is_resumed and recipe.directory is None:
         rows = list(_with_recorded_captions(rows, Path(recipe.data), folder=folder))
-    check_text_encoding(rows, noted=earlier)
+    check_text_encoding(rows, recorded=recorded)
     with watcher.counted("checking clips", len(rows)) as watch:
         clips = check_clips(
             rows,
@@ -68,8 +68,9 @@ def check_dataset(recipe: TuningRecipe, family: Family, watcher: Watcher, *, fol
             audio=recipe.sound,
             watch=watch,
         )
-    if recipe.sound and recipe.kind != "full" and set(recipe.layers) == {"sound"}:
-        reason = "has no sound, and only the layers of the sound are trained"
+    trains_only_audio_layers = recipe.sound and recipe.kind != "full" and set(recipe.layers) == {"sound"}
+    if trains_only_audio_layers:
+        reason = "has no audio, and only the audio layers are trained"
         clips = [clip if clip.with_audio or clip.bucket is None else clip.left_out(reason) for clip in clips]
     check_new_encoding(clips, recipe.encoding, folder=folder)
     if not is_resumed:

@@ -40,32 +40,35 @@ class Estimate:
 def estimate_run(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, workers: int = 1) -> Estimate:
     """Estimate one worker's memory and time. Both are rough: they say whether the run fits, and whether it takes minutes or days."""
     shapes = family.changeable_shapes("denoiser")
-    chosen = re.compile(layer_pattern(recipe.layers, family))
+    lora_layers = re.compile(layer_pattern(recipe.layers, family))
     weight_count = sum(map(prod, shapes.values()))
     # A LoRA adds rank x (inputs + outputs) parameters to each chosen layer.
-    lora_parameters = sum(recipe.rank * (shape[0] + prod(shape[1:])) for name, shape in shapes.items() if chosen.search(name))
+    lora_parameters = sum(recipe.rank * (shape[0] + prod(shape[1:])) for name, shape in shapes.items() if lora_layers.search(name))
     # The transformer's blocks and its hidden width are inferred from the names and shapes of its weights.
-    blocks = {match[1] for name in shapes if (match := re.match(r"(\w*blocks\.\d+)\.", name))}
+    block_matches = (re.match(r"(\w*blocks\.\d+)\.", name) for name in shapes)
+    blocks = {match[1] for match in block_matches if match}
     width = max(shape[0] for name, shape in shapes.items() if re.search(r"attn1\.to_out\.0|attention\.out", name))
     weights_per_block = sum(prod(shape) for name, shape in shapes.items() if re.match(r"\w*blocks\.\d+\.", name)) / max(len(blocks), 1)
-    rows = ceil(recipe.batch / workers)
+    batch_per_worker = ceil(recipe.batch / workers)
     tokens = [_tokens_of(clip, recipe, family) for clip in clips if clip.bucket is not None]
     value_bytes = 2 if recipe.precision == "bfloat16" else 4
-    stored = STORED_BYTES[recipe.stored_as or family.options.dtype_name]
-    weight_bytes = stored * weight_count
+    stored_bytes = STORED_BYTES[recipe.stored_as or family.options.dtype_name]
+    weight_bytes = stored_bytes * weight_count
     shards = workers if recipe.sharded else 1
     if recipe.offloads_weights:
         # The weights outside the blocks, and the one block that is computing.
         weight_bytes = value_bytes * (weight_count - (len(blocks) - 1) * weights_per_block)
     elif recipe.sharded:
-        weight_bytes = stored * (weight_count / workers + weights_per_block)
-    trained = weight_count / shards if recipe.kind == "full" else lora_parameters
+        weight_bytes = stored_bytes * (weight_count / workers + weights_per_block)
+    trained_parameters = weight_count / shards if recipe.kind == "full" else lora_parameters
     passes = FORWARD_PASSES_PER_STEP + recipe.checkpointing - (0 if recipe.kind == "full" else 1)  # frozen weights need no gradient
     passes += recipe.preservation.share  # preserved prompts take one more pass, without the LoRA
     flops_per_pass = fmean(count * (2 * weight_count + 4 * count * width * len(blocks)) for count in tokens)  # layers, and attention
-    total_flops = flops_per_pass * passes * rows * recipe.steps * recipe.accumulation * len(experts_of(recipe, family))
-    activation_bytes = _activation_bytes(recipe, family, blocks=len(blocks), number=value_bytes) * width * rows * max(tokens)
-    memory = weight_bytes + _trained_bytes(recipe, workers=workers) * trained + activation_bytes
+    total_flops = flops_per_pass * passes * batch_per_worker * recipe.steps * recipe.accumulation * len(experts_of(recipe, family))
+    activation_bytes = (
+        _activation_bytes(recipe, family, blocks=len(blocks), value_bytes=value_bytes) * width * batch_per_worker * max(tokens)
+    )
+    memory = weight_bytes + _trained_bytes(recipe, workers=workers) * trained_parameters + activation_bytes
     if recipe.device.startswith("cuda") and not torch.cuda.is_available():  # the run is planned here for another machine
         return Estimate(memory, total_flops / (FLOPS_UTILIZATION * ASSUMED_GPU_FLOPS[recipe.precision]), ASSUMED_GPU)
     return Estimate(memory, total_flops / measured_speed(recipe.device, recipe.precision), recipe.device)
@@ -79,13 +82,13 @@ def _trained_bytes(recipe: TuningRecipe, *, workers: int) -> int:
     return TRAINED_BYTES + FLOAT32_BYTES * is_exchanged
 
 
-def _activation_bytes(recipe: TuningRecipe, family: Family, *, blocks: int, number: int) -> float:
+def _activation_bytes(recipe: TuningRecipe, family: Family, *, blocks: int, value_bytes: int) -> float:
     """Return the bytes that wait for the backward pass, for each token and unit of width."""
     hooks = hooks_of(family)
     if hooks.activations is not None:
         return hooks.activations(family, recipe.precision, recipe.kind == "full", recipe.checkpointing)
-    of_block = hooks.saved_activations(family)
-    return number * (of_block + blocks if recipe.checkpointing else of_block * blocks)
+    per_block = hooks.saved_activations(family)
+    return value_bytes * (per_block + blocks if recipe.checkpointing else per_block * blocks)
 
 
 def format_duration(seconds: float) -> str:

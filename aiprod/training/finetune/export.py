@@ -60,8 +60,8 @@ def export_weights(network: Any, folder: Path, *, family: Family) -> Family:
     network.
     """
     weights = {name: gather_full_tensor(weight) for name, weight in network.state_dict().items()}
-    if broken := next((name for name, weight in weights.items() if not weight.isfinite().all()), None):
-        raise NumericalError(f"the weights of {broken} are not finite; lower learning_rate, and begin anew", field="learning_rate")
+    if non_finite := next((name for name, weight in weights.items() if not weight.isfinite().all()), None):
+        raise NumericalError(f"the weights of {non_finite} are not finite; lower learning_rate, and begin anew", field="learning_rate")
     if not is_rank_zero():
         return family
     # Weights in the folder mean that the run has ended, so they must appear there complete.

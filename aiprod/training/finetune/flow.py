@@ -56,21 +56,21 @@ class ClipErrors:
     each: Float[Tensor, "R"]  # the error of each of `rows`
     preserved: tuple[int, ...] = ()  # indices of the clips whose prompt is preserved
 
-    def loss(self, of_clips: Float[Tensor, "B"], stress: Stress) -> Float[Tensor, ""]:
+    def loss(self, all_errors: Float[Tensor, "B"], stress: Stress) -> Float[Tensor, ""]:
         """Return this rank's contribution to the batch's weighted mean error.
 
-        `of_clips` has the errors of all ranks' clips. With `stress.hard_clips`, clips with a larger error weigh more.
+        `all_errors` has the errors of all ranks' clips. With `stress.hard_clips`, clips with a larger error weigh more.
         """
-        weights = of_clips.clamp(min=1e-12) ** stress.hard_clips
+        weights = all_errors.clamp(min=1e-12) ** stress.hard_clips
         weights[list(self.preserved)] = weights.mean()  # preserved clips always have small errors, so they get the mean weight
         return (self.each * weights[list(self.rows)]).sum() / weights.sum()
 
     def of_all_ranks(self) -> Float[Tensor, "B"]:
         """Return the errors of all clips of the batch, gathered from all ranks, without gradients."""
-        together = torch.zeros(len(self.clips), device=self.each.device)
-        together[list(self.rows)] = self.each.detach()
-        all_reduce_sum(together)
-        return together
+        errors = torch.zeros(len(self.clips), device=self.each.device)
+        errors[list(self.rows)] = self.each.detach()
+        all_reduce_sum(errors)
+        return errors
 
 
 class FlowLoss:
@@ -254,7 +254,7 @@ def _references(examples: Sequence[Example]) -> Tensor | None:
 
 
 def _audio_latents(examples: Sequence[Example]) -> Float[Tensor, "B L C"]:
-    return torch.cat([read_latents(each.audio, name=f"the sound of {each.name}") for each in examples if each.audio is not None]).float()
+    return torch.cat([read_latents(each.audio, name=f"the audio of {each.name}") for each in examples if each.audio is not None]).float()
 
 
 def _masks(examples: Sequence[Example], *, like: Float[Tensor, "B 1 T H W"]) -> Float[Tensor, "B 1 T H W"]:

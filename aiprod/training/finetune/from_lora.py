@@ -43,13 +43,14 @@ def load_initial_lora(recipe: TuningRecipe, family: Family, expert: Expert[Famil
     return lora
 
 
-def with_lora_layout(recipe: TuningRecipe, family: Family, *, wished: Collection[str]) -> TuningRecipe:
+def with_lora_layout(recipe: TuningRecipe, family: Family, *, user_fields: Collection[str]) -> TuningRecipe:
     """Return the recipe with the rank and the layer groups that its starting LoRAs need.
 
-    `wished` names the settings that the user gave. Raises InvalidRequestError if the user's `rank` or `layers` are
+    `user_fields` names the settings that the user gave. Raises InvalidRequestError if the user's `rank` or `layers` are
     too small.
     """
-    loras = [lora for expert in experts_of(recipe, family) if (lora := load_initial_lora(recipe, family, expert))]
+    by_expert = (load_initial_lora(recipe, family, expert) for expert in experts_of(recipe, family))
+    loras = [lora for lora in by_expert if lora]
     if not loras:
         raise InvalidRequestError(f"from_lora has no LoRA for the transformer of {recipe.transformer} noise; name that one", field=FIELD)
     hooks = hooks_of(family)
@@ -63,15 +64,15 @@ def with_lora_layout(recipe: TuningRecipe, family: Family, *, wished: Collection
             way_out = "add the --trigger that it was trained with" if layer == hooks.reader else "name a LoRA of the blocks alone"
             raise InvalidRequestError(f"from_lora changes {layer}, which this run does not train; {way_out}", field=FIELD)
         if set(matching_groups).isdisjoint(groups):
-            if "layers" in wished:
+            if "layers" in user_fields:
                 raise InvalidRequestError(
                     f"from_lora changes {layer}; add {matching_groups[0]} to layers, or leave layers out", field="layers"
                 )
             groups.append(matching_groups[0])
     rank = max(ranks.values(), default=recipe.rank)
-    if "rank" in wished and recipe.rank < rank:
+    if "rank" in user_fields and recipe.rank < rank:
         raise InvalidRequestError(f"from_lora has rank {rank}, and rank is {recipe.rank}; raise it, or leave it out", field="rank")
-    return recipe.model_copy(update={"layers": tuple(groups), "rank": recipe.rank if "rank" in wished else rank})
+    return recipe.model_copy(update={"layers": tuple(groups), "rank": recipe.rank if "rank" in user_fields else rank})
 
 
 def _describe(given: str, family: Family) -> LoraFile:

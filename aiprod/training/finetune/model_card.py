@@ -55,8 +55,8 @@ def files_to_publish(run: Path, *, repository: str) -> dict[str, Path | bytes]:
         raise InvalidRequestError(f"{run} has not ended; go on with: aiprod train {run}", field="run")
     samples = list(_public_samples(recipe, family, run))
     model_card = write_model_card(recipe, family, clips=len(read_used_clips(run)), samples=samples, repository=repository)
-    shown = {f"{SAMPLES_FOLDER}/{sample.video.name}": sample.video for sample in samples}
-    return {MODEL_CARD_FILE: model_card.encode(), **{file.name: file for file in files}, **shown}
+    sample_files = {f"{SAMPLES_FOLDER}/{sample.video.name}": sample.video for sample in samples}
+    return {MODEL_CARD_FILE: model_card.encode(), **{file.name: file for file in files}, **sample_files}
 
 
 def write_model_card(recipe: TuningRecipe, family: Family, *, clips: int, samples: list[Sample], repository: str) -> str:
@@ -65,10 +65,10 @@ def write_model_card(recipe: TuningRecipe, family: Family, *, clips: int, sample
     task = "image-to-video" if family.required_fields else "text-to-video"
     names = {expert.lora_name(recipe.name): expert.noise for expert in experts_of(recipe, family)}
     # The card's YAML metadata, which the Hugging Face Hub reads.
-    facts: dict[str, Any] = {"license": "other", "license_name": "that-of-the-base-model", "pipeline_tag": task}
-    facts |= {"tags": ["lora", task, "aiprod"]}
-    facts |= {} if base is None else {"base_model": base, "base_model_relation": "adapter"}
-    facts |= {} if recipe.trigger is None else {"instance_prompt": recipe.trigger}
+    metadata: dict[str, Any] = {"license": "other", "license_name": "that-of-the-base-model", "pipeline_tag": task}
+    metadata |= {"tags": ["lora", task, "aiprod"]}
+    metadata |= {} if base is None else {"base_model": base, "base_model_relation": "adapter"}
+    metadata |= {} if recipe.trigger is None else {"instance_prompt": recipe.trigger}
     # A model from a folder has that folder's name, in its title too.
     is_local = recipe.weights is not None and not is_named(recipe.weights)
     title = family.title.partition(":")[0] if is_local else family.title
@@ -89,7 +89,7 @@ def write_model_card(recipe: TuningRecipe, family: Family, *, clips: int, sample
         lines.append(f"diffusers: {calls}. ComfyUI: put {files} into `models/loras`.")
     settings = [(name, _written(getattr(recipe, name))) for name in SHOWN_FIELDS]
     lines += ["## Training", as_table([("", ""), *settings]), "## Licence", f"That of the base model, {title}: {family.licence}."]
-    return as_model_card(facts, lines)
+    return as_model_card(metadata, lines)
 
 
 def options_for(recipe: TuningRecipe, family: Family) -> str:

@@ -24,13 +24,13 @@ def word_direction(with_word: Iterable[PromptEmbeds], known: Iterable[PromptEmbe
     word_tokens = _tokens(with_word)
     known_tokens = _tokens(known)
     known_moments = known_tokens.T @ known_tokens / len(known_tokens)
-    whitening = torch.linalg.inv(
-        torch.linalg.cholesky(known_moments + RIDGE * known_moments.diagonal().mean() * torch.eye(len(known_moments)).double())
-    )
+    penalty = RIDGE * known_moments.diagonal().mean() * torch.eye(len(known_moments)).double()
+    whitening = torch.linalg.inv(torch.linalg.cholesky(known_moments + penalty))
     _, vectors = torch.linalg.eigh(whitening @ (word_tokens.T @ word_tokens / len(word_tokens)) @ whitening.T)
     direction = vectors[:, -1:].T @ whitening
     # The tokens with the largest projections are taken to be the word's.
-    word_projections = (word_tokens @ direction.T).abs().flatten().topk(max(round(WORD_TOKEN_FRACTION * len(word_tokens)), 1)).values
+    count = max(round(WORD_TOKEN_FRACTION * len(word_tokens)), 1)
+    word_projections = (word_tokens @ direction.T).abs().flatten().topk(count).values
     return (WORD_PROJECTION * direction / word_projections.square().mean().sqrt()).float()
 
 

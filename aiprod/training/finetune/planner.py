@@ -53,12 +53,12 @@ from aiprod_components.values import VideoShape
 PIPELINES_NEEDING_MEDIA = {*REQUIRED_MEDIA, "text_to_audio"}  # pipelines that cannot make a sample video from a prompt alone
 CHECKPOINTS = "checkpoints"  # subfolder with the results of earlier steps
 DEFAULT_SAMPLE_ROUNDS = 4  # how often a run makes samples by default, not counting those before its first step
-# Defaults for a run with a trigger word. PRESERVATION_FRACTION is the fraction of clips that are used for prior preservation.
-# FIRST_FRAME_FRACTION is the fraction whose first frame is given, as in image-to-video. It is low, because a given frame
-# already shows the subject, and the model then has no need to learn the word.
-PRESERVATION_FRACTION, FIRST_FRAME_FRACTION = 0.2, 0.1
-# To warn of clips that do not suit the model, the first frames of this many clips are read, at this size.
-SAMPLED_CLIPS, THUMBNAIL = 3, VideoShape(1, 64, 64, 16.0)
+PRESERVATION_FRACTION = 0.2  # with a trigger word: the default fraction of clips that are used for prior preservation
+# With a trigger word: the default fraction of clips whose first frame is given, as in image-to-video. It is low, because a
+# given frame already shows the subject, and the model then has no need to learn the word.
+FIRST_FRAME_FRACTION = 0.1
+SAMPLED_CLIPS = 3  # number of clips whose first frame is read, to warn of clips that do not suit the model
+THUMBNAIL = VideoShape(1, 64, 64, 16.0)  # the size at which those frames are read
 SPLIT_SECONDS = 5.5  # max length of a clip from `aiprod data split`, unless --longest is raised
 AUDIO_LAYERS = {"sound", "both"}  # the layer groups that contain layers which only audio trains
 # Everyday prompts for prior preservation: a LoRA that learns a trigger word is trained to leave their videos unchanged.
@@ -175,7 +175,7 @@ def plan_run(
     clips = check_dataset(recipe, family, watcher, folder=folder)
     recipe = _with_audio(recipe, wishes, clips)
     if recipe.from_lora:
-        recipe = with_lora_layout(recipe, family, wished=wishes)
+        recipe = with_lora_layout(recipe, family, user_fields=wishes)
     if "num_frames" not in wishes.get("size", {}) and (shorter := _shortened(recipe, family, clips, workers=workers)):
         allowed = f"{shorter.size.num_frames} frames of each clip, not {recipe.size.num_frames}"
         watcher.say(f"warning: memory allows {allowed}; smaller ones allow more")
@@ -330,7 +330,7 @@ def _check_options(recipe: TuningRecipe, family: Family) -> None:
         message = f"samples.pipeline {recipe.samples.pipeline!r} is none of {family.name}; there are {usable}"
         raise InvalidRequestError(message, field="samples.pipeline")
     if trains_audio(family) and not recipe.sound and AUDIO_LAYERS & set(recipe.layers):
-        raise InvalidRequestError("the layers of the sound learn nothing with sound=false; choose layers=video", field="layers")
+        raise InvalidRequestError("the audio layers learn nothing with sound=false; choose layers=video", field="layers")
 
 
 def _check_machine(recipe: TuningRecipe, *, workers: int, begun_in: Path | None = None) -> None:
@@ -355,7 +355,7 @@ def _with_audio(recipe: TuningRecipe, wishes: Mapping[str, Any], clips: Sequence
         return recipe if "layers" in wishes else recipe.model_copy(update={"layers": ("both",)})
     if recipe.sound and ("sound" in wishes or AUDIO_LAYERS & set(recipe.layers)):
         raise InvalidRequestError(
-            f"{recipe.data}: no clip has sound to train; leave out sound and layers, or see why with "
+            f"{recipe.data}: no clip has audio to train; leave out sound and layers, or see why with "
             f"`aiprod data check --model {recipe.model}`",
             field="sound",
         )

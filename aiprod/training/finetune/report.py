@@ -28,7 +28,7 @@ th, td {{ padding: 0.1rem 1.5rem 0.1rem 0; text-align: left }}
 video {{ border-radius: 4px; height: 128px; image-rendering: pixelated }}
 </style>
 <h1>{title}</h1>
-<p>{facts}</p>
+<p>{summary}</p>
 {curves}
 {samples}
 </html>
@@ -41,15 +41,18 @@ def write_report(recipe: TuningRecipe, prompts: Sequence[str], *, folder: Path, 
     `experts` has a label for each denoiser; the label is empty if the model has only one.
     """
     logs = {f"{label}: " if label else "": read_log(folder / label / LOG) for label in experts}
-    reached = (f"{label}step {max((each['step'] for each in records), default=0)} of {recipe.steps}" for label, records in logs.items())
-    facts = f"{recipe.kind} for {recipe.model}, {', '.join(reached)}, from {printable_name(recipe.data)}"
+    progress = list[str]()
+    for label, records in logs.items():
+        last_step = max((record["step"] for record in records), default=0)
+        progress.append(f"{label}step {last_step} of {recipe.steps}")
+    summary = f"{recipe.kind} for {recipe.model}, {', '.join(progress)}, from {printable_name(recipe.data)}"
     curves = "\n".join(
         curve_html(label + title, [(record["step"], record[name]) for record in records if name in record])
         for label, records in logs.items()
         for name, title in CURVES.items()
     )
     samples = "\n".join(_samples_html(number, prompt, folder=folder) for number, prompt in enumerate(prompts, 1))
-    page = PAGE.format(title=escape(recipe.name), facts=escape(facts), curves=curves, samples=samples)
+    page = PAGE.format(title=escape(recipe.name), summary=escape(summary), curves=curves, samples=samples)
     save_report(page, folder)
 
 

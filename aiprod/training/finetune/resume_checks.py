@@ -38,11 +38,11 @@ def describe_step_inputs(recipe: TuningRecipe, family: Family) -> dict[str, Any]
     That is the settings, and a digest of the base weights if they are in a local folder, where another run may
     overwrite them.
     """
-    seen = recipe.model_dump(mode="json", exclude=UNCOMPARED_FIELDS)
-    if (place := recipe.denoiser or recipe.weights) is not None and not is_named(place):
-        file = family.file_of(family.networks_of("denoiser")[0], Path(place))
-        seen[BASE_WEIGHTS_KEY] = digest_of_file(file) if file.is_file() else None
-    return seen
+    inputs = recipe.model_dump(mode="json", exclude=UNCOMPARED_FIELDS)
+    if (weights := recipe.denoiser or recipe.weights) is not None and not is_named(weights):
+        file = family.file_of(family.networks_of("denoiser")[0], Path(weights))
+        inputs[BASE_WEIGHTS_KEY] = digest_of_file(file) if file.is_file() else None
+    return inputs
 
 
 def check_same_training(recipe: TuningRecipe, begun: TuningRecipe, *, folder: Path) -> None:
@@ -51,8 +51,10 @@ def check_same_training(recipe: TuningRecipe, begun: TuningRecipe, *, folder: Pa
     This catches commands that differ by omitting an option that the run was begun with.
     """
     differing = [name for name in ("kind", "trigger") if getattr(recipe, name) != getattr(begun, name)]
-    now, then = (each.weights and each.weights.partition("@")[0] for each in (recipe, begun))  # the hub may have a newer commit
-    if then is not None and now != then and not is_same_path(recipe.weights, begun.weights):
+    new_weights, old_weights = (
+        each.weights and each.weights.partition("@")[0] for each in (recipe, begun)
+    )  # the hub may have a newer commit
+    if old_weights is not None and new_weights != old_weights and not is_same_path(recipe.weights, begun.weights):
         differing.append("weights")
     if differing:
         name = differing[0]
@@ -74,7 +76,10 @@ def check_enough_steps_left(
     unseen = unseen_clips(clip_records(clips), folder, steps=steps)
     if left:  # a clip that is gone needs no step, and a run that is shorter than an epoch says so in its plan
         unseen = {kind: names for kind, names in unseen.items() if kind != "gone" and left < epoch <= recipe.steps}
-    change = describe_unseen(unseen) if unseen else None if left else _changed_setting(recipe, begun, family, folder=folder)
+    if unseen:
+        change = describe_unseen(unseen)
+    else:
+        change = None if left else _changed_setting(recipe, begun, family, folder=folder)
     if change is not None:
         state = f"has only {left} of {recipe.steps} steps left" if left else f"has ended after {recipe.steps} steps"
         more = recipe.steps + max(epoch, recipe.steps // 2)

@@ -25,7 +25,8 @@ from aiprod_components.plan import Plan, fill
 from aiprod_components.stages import make_stage
 from aiprod_components.values import Footage, InputImage
 
-SAMPLES_FOLDER, WITHOUT_LORA_FOLDER = "samples", "without"  # a run's folder of samples, and its subfolder for those made without the LoRA
+SAMPLES_FOLDER = "samples"  # a run's subfolder for its sample videos
+WITHOUT_LORA_FOLDER = "without"  # the subfolder of SAMPLES_FOLDER for the videos made without the LoRA
 IC_LORA_PIPELINE = "ic_lora"  # the pipeline of LoRAs that follow a reference video
 # Maps a request's fields to the recipe's fields that set them, for error messages.
 RECIPE_FIELDS = {"num_inference_steps": "samples.steps", "prompt": "samples.prompts"}

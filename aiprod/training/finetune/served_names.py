@@ -13,26 +13,28 @@ from aiprod_components.families.base import Family
 from aiprod_components.lora.trained import owner_of, publish, published_loras
 
 
-def register_loras(recipe: TuningRecipe, family: Family, *, folder: Path, takes_name: bool = False) -> Path | None:
-    """Register this run's LoRAs under their name, and return None. With `takes_name`, do so even if another run holds the name.
+def register_loras(recipe: TuningRecipe, family: Family, *, folder: Path, take_over_name: bool = False) -> Path | None:
+    """Register this run's LoRAs under their name, and return None. With `take_over_name`, do so even if another run holds the name.
 
     Otherwise, if another run holds the name, register nothing, and return that run's folder, or its registered file
     if the folder is gone.
     """
     files = lora_files(recipe, family, folder=folder)
 
-    def held_by_others(served: dict[str, Path]) -> list[Path]:
+    def owned_by_others(served: dict[str, Path]) -> list[Path]:
         """Return the registered files, among `served`, that have the names of this run's LoRAs but come from another run."""
-        versions = ((served[file.stem], file) for file in files if file.stem in served and not takes_name)
+        versions = ((served[file.stem], file) for file in files if file.stem in served and not take_over_name)
         return [version for version, file in versions if not _is_own(version, file)]
 
-    if held := [version for version in held_by_others(family.trained_lora_files) if _is_usable(version, family)]:
-        holder = owner_of(held[0])
-        return holder if holder is not None and holder != folder.resolve() and is_run(holder) else held[0]
+    if taken := [version for version in owned_by_others(family.trained_lora_files) if _is_usable(version, family)]:
+        owner = owner_of(taken[0])
+        return owner if owner is not None and owner != folder.resolve() and is_run(owner) else taken[0]
     # A family may be registered under several keys. Under each, leave alone what another run has registered, such as
     # a LoRA for other weights with the same model name.
     for key in family.lora_keys:
-        for file in () if held_by_others(published_loras(key)) else files:
+        if owned_by_others(published_loras(key)):
+            continue
+        for file in files:
             publish(file, family=key, run=folder)
     return None
 
@@ -43,9 +45,12 @@ def _is_usable(version: Path, family: Family) -> bool:
 
 
 def _is_own(version: Path, file: Path) -> bool:
-    """Return whether a served file is this result, or an earlier one of its run. A copy of a run's folder is another run."""
+    """Return whether the registered file `version` equals `file`, or an earlier result of its run.
+
+    A copy of a run's folder is another run.
+    """
     folder = file.parent
-    holder = owner_of(version)
-    if holder is not None and holder != folder.resolve() and is_run(holder):
+    owner = owner_of(version)
+    if owner is not None and owner != folder.resolve() and is_run(owner):
         return False
     return any(filecmp.cmp(version, own, shallow=False) for own in (file, *folder.glob(f"{CHECKPOINTS}/*/{file.name}")))

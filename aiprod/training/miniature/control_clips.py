@@ -18,9 +18,9 @@ from aiprod_components.media.flow_images import draw_flow
 from aiprod_components.values import Track, VideoShape
 
 
-def track_of(clip: Clip, thing: int = 0) -> Track:
-    """Return the path of an object's centre as (frame, x, y) points in pixels. `thing` is the object's index in the scene."""
-    return tuple((frame, x, y) for frame, (x, y) in enumerate(clip.positions[0, :, thing].tolist()))
+def track_of(clip: Clip, index: int = 0) -> Track:
+    """Return the path of an object's centre as (frame, x, y) points in pixels. `index` is the object's index in the scene."""
+    return tuple((frame, x, y) for frame, (x, y) in enumerate(clip.positions[0, :, index].tolist()))
 
 
 def _flow(clip: Clip, frame_rate: float) -> UInt8[Tensor, "1 T H W 3"]:
@@ -38,8 +38,8 @@ def _tracks(clip: Clip, frame_rate: float) -> UInt8[Tensor, "1 T H W 3"]:
 
 def _pose(clip: Clip, frame_rate: float) -> UInt8[Tensor, "1 T H W 3"]:
     """Draw each object's pose as a line from its centre, as long as its radius."""
-    towards = torch.stack([clip.angles.cos(), clip.angles.sin()], dim=-1) * clip.radii[..., None]
-    return draw_poses(clip.positions[0], (clip.positions + towards)[0], height=clip.frames.shape[2], width=clip.frames.shape[3])
+    offsets = torch.stack([clip.angles.cos(), clip.angles.sin()], dim=-1) * clip.radii[..., None]
+    return draw_poses(clip.positions[0], (clip.positions + offsets)[0], height=clip.frames.shape[2], width=clip.frames.shape[3])
 
 
 # The function that draws each control from a clip's ground truth.
@@ -56,9 +56,9 @@ def control_clips(
 ) -> UInt8[Tensor, "B T H W 3"]:
     """Render the control videos of the scenes with these seeds. Several controls, as in flow+tracks, alternate."""
     names = control.split("+")
-    shown = list[Tensor]()
+    videos = list[Tensor]()
     for seed, scene in zip(seeds, scenes_from_seeds(seeds, mix=mix), strict=True):
         clip = render([scene], num_frames=num_frames, height=size, width=size, frame_rate=frame_rate)
         name = names[seed % len(names)]
-        shown.append(CONTROL_RENDERERS[name](clip, frame_rate) if name in CONTROL_RENDERERS else CONTROLS[name](clip.frames))
-    return torch.cat(shown)
+        videos.append(CONTROL_RENDERERS[name](clip, frame_rate) if name in CONTROL_RENDERERS else CONTROLS[name](clip.frames))
+    return torch.cat(videos)

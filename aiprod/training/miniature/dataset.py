@@ -41,5 +41,5 @@ def render_crops(scenes: Sequence[Scene], *, num_frames: int, size: int, crop: i
     # Each object's mean position over the clip, and the top left corner of a crop that is centred there.
     centres = positions_of(scenes, num_frames=num_frames, height=size, width=size, frame_rate=FRAME_RATE).mean(dim=1)
     corners = (centres - crop / 2).round().clamp(0, size - crop).int().tolist()
-    places = [corner[len(scene.things) - 1] for scene, corner in zip(scenes, corners, strict=True)]
-    return torch.stack([clip[:, y : y + crop, x : x + crop] for clip, (x, y) in zip(clips, places, strict=True)])
+    crop_corners = [corner[len(scene.things) - 1] for scene, corner in zip(scenes, corners, strict=True)]
+    return torch.stack([clip[:, y : y + crop, x : x + crop] for clip, (x, y) in zip(clips, crop_corners, strict=True)])

@@ -53,22 +53,22 @@ class DraftSet:
         return write_caption(scenes_from_seeds([seed], mix=SceneMix())[0], language="en", rng=step_rng(13, seed))
 
 
-def open_drafts(folder: Path, wanted: DraftSet, *, count: int, weights: Path) -> LabelledDrafts:
+def open_drafts(folder: Path, draft_set: DraftSet, *, count: int, weights: Path) -> LabelledDrafts:
     """Read the first `count` drafts from `folder`; make and label those that are not there."""
     examiner = Examiner(make_family("miniature", weights=str(weights)))
 
     def make(rows: range) -> dict[str, Tensor]:
-        return label_drafts(_make_drafts(examiner, wanted, rows), [wanted.caption(row) for row in rows])
+        return label_drafts(_make_drafts(examiner, draft_set, rows), [draft_set.caption(row) for row in rows])
 
-    return LabelledDrafts(**load_or_sample(folder / "drafts", wanted, make, count=count, batch=DRAFTS_PER_FILE, weights=weights))
+    return LabelledDrafts(**load_or_sample(folder / "drafts", draft_set, make, count=count, batch=DRAFTS_PER_FILE, weights=weights))
 
 
 @torch.inference_mode()
-def _make_drafts(examiner: Examiner, wanted: DraftSet, rows: range) -> UInt8[Tensor, "N T H W 3"]:
+def _make_drafts(examiner: Examiner, draft_set: DraftSet, rows: range) -> UInt8[Tensor, "N T H W 3"]:
     family = examiner.family
 
     def call_of(row: int) -> Denoise:
-        record = {"prompt": wanted.caption(row).text, "seed": wanted.first + row, "num_inference_steps": wanted.steps}
+        record = {"prompt": draft_set.caption(row).text, "seed": draft_set.first + row, "num_inference_steps": draft_set.steps}
         prompt, draft, *_ = parse_request(record, family=family).plan(family).steps
         return cast(Denoise, fill(draft.call, {prompt.name: examiner.stages[prompt.stage_id].run(prompt.call, NoProgress())}))
 

@@ -42,7 +42,8 @@ def make_examples() -> str:
     an introduction.
     """
     intros = {language: {"intro": texts["intro"]} for language, texts in GREETINGS.items() if language != "en"}
-    return f"{_json({language: intros.get(language, {}) | {'idea': ideas_of(language)[0]} for language in LANGUAGES})}\n"
+    examples = {language: intros.get(language, {}) | {"idea": ideas_of(language)[0]} for language in LANGUAGES}
+    return _json(examples) + "\n"
 
 
 def _texts(language: str) -> dict[str, object]:

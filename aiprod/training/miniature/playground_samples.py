@@ -15,7 +15,9 @@ from aiprod_components.tensors import Waveform
 from deployments.api.playground import STATIC
 
 FOLDER = STATIC / "samples"
-FRAMES, RATE, SAMPLE_RATE = 33, 16.0, 48_000  # frames per clip, frames per second, and audio samples per second
+FRAMES = 33  # frames per clip
+RATE = 16.0  # frames per second
+SAMPLE_RATE = 48_000  # audio samples per second
 IMAGE_SIDE, CLIP_SIDE = 512, 256  # height and width, in pixels
 # Size of the retake task's input: its output has the same size, and the miniature draws most cleanly at this one.
 RETAKE_SIDE = 96

@@ -44,10 +44,10 @@ def read_recipe(path: str | Path, overrides: Iterable[str] = ()) -> tuple[Any, A
 
 
 def _apply_override(record: Any, override: str) -> None:
-    place, equals, value = override.partition("=")
-    *parents, leaf = place.split(".")
+    key, equals, value = override.partition("=")
+    *parents, leaf = key.split(".")
     for parent in parents:
         record = record.get(parent) if isinstance(record, dict) else None
     if not equals or not isinstance(record, dict):
-        raise InvalidRequestError(f"{override!r} replaces nothing; write KEY=VALUE, such as schedule.steps=100", field=place)
+        raise InvalidRequestError(f"{override!r} replaces nothing; write KEY=VALUE, such as schedule.steps=100", field=key)
     record[leaf] = yaml.safe_load(value)

@@ -53,10 +53,10 @@ class AudioVAEObjective(Objective[AudioVAERecipe, AudioVAE]):
         self.source = source
         self.known_rows = slice(new_rows, None)
         self.model = AudioVAE(recipe.model)
-        self.known = None  # the VAE as it was before training, with `start_from`
+        self.initial_vae = None  # the VAE as it was before training, with `start_from`
         if recipe.start_from is not None:
-            self.known = load_model(AudioVAE, AudioVAEConfig, workspace.weights / recipe.start_from).to(recipe.device)
-            self.model.load_state_dict(self.known.state_dict())
+            self.initial_vae = load_model(AudioVAE, AudioVAEConfig, workspace.weights / recipe.start_from).to(recipe.device)
+            self.model.load_state_dict(self.initial_vae.state_dict())
 
     def loss(self, step: int) -> dict[str, Tensor]:
         return self._errors(self._spectrogram(self.source.draw(step, self.rng(step))), seed=step)
@@ -67,7 +67,7 @@ class AudioVAEObjective(Objective[AudioVAERecipe, AudioVAE]):
 
     def finish(self) -> None:
         """Store the statistics of the latents in the weights, then write them."""
-        if self.known is None:
+        if self.initial_vae is None:
             numbers = range(self.recipe.batches, self.recipe.batches + self.recipe.statistics_batches)
             batches = (self._spectrogram(self.source.draw(number, self.rng(number))) for number in numbers)
             latents = torch.cat([self.model.posterior(batch)[0] for batch in batches])
@@ -83,11 +83,11 @@ class AudioVAEObjective(Objective[AudioVAERecipe, AudioVAE]):
         mse = F.mse_loss(again, spectrogram)
         kl = -0.5 * torch.mean(1 + logvar - mu.square() - logvar.exp())
         loss = l1 + mse + self.recipe.kl_weight * kl
-        if self.known is None:
+        if self.initial_vae is None:
             return {"loss": loss, "l1": l1, "mse": mse, "kl": kl}
         with torch.no_grad():
-            wanted = self.known.posterior(spectrogram[self.known_rows])[0]
-        moved = ((mu[self.known_rows] - wanted) / self.known.std[:, None]).square().mean()
+            wanted = self.initial_vae.posterior(spectrogram[self.known_rows])[0]
+        moved = ((mu[self.known_rows] - wanted) / self.initial_vae.std[:, None]).square().mean()
         return {"loss": loss + self.recipe.kept * moved, "l1": l1, "mse": mse, "kl": kl, "moved": moved}
 
     def _spectrogram(self, waveforms: Waveforms) -> Float[Tensor, "B 2 T bands"]:

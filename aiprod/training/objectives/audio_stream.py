@@ -73,8 +73,9 @@ class AudioStreamObjective(Objective[AudioStreamRecipe, SoundStream]):
         self.model.listen.requires_grad_(recipe.listening)
         self.backbone = load_backbone(workspace.weights / "denoiser").to(self.device)
         self.vae = load_model(AudioVAE, AudioVAEConfig, workspace.weights / "audio_vae").to(self.device)
-        for backbone in (self.backbone, self.model.sound) if recipe.checkpointing else ():
-            recompute_blocks(backbone, offloaded=recipe.offloaded)
+        if recipe.checkpointing:
+            for backbone in (self.backbone, self.model.sound):
+                recompute_blocks(backbone, offloaded=recipe.offloaded)
 
     def draw(self, step: int) -> ClipsWithAudio:
         rng = self.rng(step)

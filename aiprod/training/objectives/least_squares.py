@@ -33,20 +33,20 @@ def fit_linear_map(batches: Iterable[tuple[Rows, Rows]], *, ridge: float) -> Flo
     The penalty `ridge` is relative to the mean square of the inputs.
     """
     squares, products = torch.zeros(()), torch.zeros(())
-    for given, wanted in _join_batches(batches):
-        squares = (given.T @ given).cpu().double().add_(squares)
-        products = (given.T @ wanted).cpu().double().add_(products)
+    for inputs, targets in _join_batches(batches):
+        squares = (inputs.T @ inputs).cpu().double().add_(squares)
+        products = (inputs.T @ targets).cpu().double().add_(products)
     penalty = ridge * squares.diagonal().mean().clamp(min=1e-12)
     return torch.linalg.solve(squares + penalty * torch.eye(len(squares), dtype=torch.double), products).float()
 
 
 def _join_batches(batches: Iterable[Sequence[Rows]]) -> Iterator[list[Rows]]:
     """Join consecutive batches until they have enough rows."""
-    waiting = list[Sequence[Rows]]()
+    pending = list[Sequence[Rows]]()
     for batch in batches:
-        waiting.append(batch)
-        if sum(len(each[0]) for each in waiting) >= MIN_JOINED_ROWS:
-            yield [torch.cat(parts) for parts in zip(*waiting, strict=True)]
-            waiting = []
-    if waiting:
-        yield [torch.cat(parts) for parts in zip(*waiting, strict=True)]
+        pending.append(batch)
+        if sum(len(each[0]) for each in pending) >= MIN_JOINED_ROWS:
+            yield [torch.cat(parts) for parts in zip(*pending, strict=True)]
+            pending = []
+    if pending:
+        yield [torch.cat(parts) for parts in zip(*pending, strict=True)]

@@ -20,19 +20,19 @@ def trajectory_loss(
     predict: Predict,
     clean: Float[Tensor, "B C T H W"],
     noise: Float[Tensor, "B C T H W"],
-    free: Float[Tensor, "B 1 T H W"],
+    is_generated: Float[Tensor, "B 1 T H W"],
     sigmas: Sequence[float],
 ) -> tuple[Float[Tensor, ""], Float[Tensor, "B C T H W"]]:
     """Run an Euler sampler through `sigmas`, and return the loss and the final latents.
 
-    At each step, the loss compares the predicted clean latents with the true ones, `clean`. `free` is 1 for frames
+    At each step, the loss compares the predicted clean latents with the true ones, `clean`. `is_generated` is 1 for frames
     that are generated, and 0 for frames that are given.
     """
-    x = torch.where(free > 0, noise, clean)
+    x = torch.where(is_generated > 0, noise, clean)
     errors = list[Tensor]()
     for sigma, next_sigma in pairwise(sigmas):
-        velocity = predict(x, free * sigma)
-        residual = (x - sigma * velocity - clean) * free
+        velocity = predict(x, is_generated * sigma)
+        residual = (x - sigma * velocity - clean) * is_generated
         errors.append(residual.square().mean() / max(sigma, MIN_WEIGHTED_SIGMA) ** 2)
-        x = x + free * (next_sigma - sigma) * velocity.detach()
+        x = x + is_generated * (next_sigma - sigma) * velocity.detach()
     return torch.stack(errors).mean(), x

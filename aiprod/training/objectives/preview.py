@@ -73,9 +73,9 @@ class PreviewObjective:
         products = torch.zeros(4, inputs, outputs).double()
         for number in range(self.batches):
             for clip in self.source.draw(number, random.Random(number)):
-                given, wanted = self._rows(*self._seen(clip))
-                squares += given.mT @ given
-                products += given.mT @ wanted
+                features, targets = self._rows(*self._seen(clip))
+                squares += features.mT @ features
+                products += features.mT @ targets
             watch(number + 1)
         ridge = self.recipe.ridge * squares.diagonal(dim1=1, dim2=2).mean()
         squares += ridge * torch.eye(inputs).double()

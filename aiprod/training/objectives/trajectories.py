@@ -45,15 +45,15 @@ class Teacher:
             x[pinned, :, :1] = batch.first_frames()[pinned]
             free[pinned, :, 0] = 0.0
         contexts = [self.prompts.encode(texts, video=batch.video) for texts in (captions, [""] * len(captions))]
-        seen = [x]
+        states = [x]
         device = contexts[0].mask.device
         x = x.to(device)
-        moving = free.to(device)
+        is_generated = free.to(device)
         for start, end in pairwise(self.sigmas):
-            for sigma, following in pairwise(torch.linspace(start, end, self.pace + 1).tolist()):
-                x = x + moving * (following - sigma) * self._guided(x, moving * sigma, contexts, batch)
-            seen.append(x.to(free.device))
-        return Trajectories(torch.stack(seen, dim=1), free)
+            for sigma, next_sigma in pairwise(torch.linspace(start, end, self.pace + 1).tolist()):
+                x = x + is_generated * (next_sigma - sigma) * self._guided(x, is_generated * sigma, contexts, batch)
+            states.append(x.to(free.device))
+        return Trajectories(torch.stack(states, dim=1), free)
 
     def _guided(self, x: Tensor, levels: Levels, contexts: Sequence[Context], batch: Clips) -> Tensor:
         prompted, unprompted = (predict_velocity(self.backbone, x, levels, context, video=batch.video) for context in contexts)

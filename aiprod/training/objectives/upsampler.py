@@ -48,13 +48,13 @@ class UpsamplerObjective(Objective[UpsamplerRecipe, LatentUpsampler]):
     def prepare(self) -> None:
         """Fit the linear map, if the upsampler has one and is trained from scratch."""
         if self.recipe.model.linear_map and self.recipe.start_from is None:
-            code = load_model(VideoVAE, VideoVAEConfig, self.workspace.weights / "vae").linear
-            if code is None or self.model.steps != (1, 2, 2):
+            linear_code = load_model(VideoVAE, VideoVAEConfig, self.workspace.weights / "vae").linear
+            if linear_code is None or self.model.steps != (1, 2, 2):
                 message = "model.linear_map is for doubling the sides of a VAE with a linear code; leave it out"
                 raise InvalidRequestError(message, field="model.linear_map")
             numbers = range(min(self.recipe.batches, FITTED_BATCHES))
-            lows = [self.source.draw(number, self.rng(number)).low.to(self.device) for number in numbers]
-            self.model.linear_map.copy_(interpolating_map(code.to(self.device), lows))
+            inputs = [self.source.draw(number, self.rng(number)).low.to(self.device) for number in numbers]
+            self.model.linear_map.copy_(interpolating_map(linear_code.to(self.device), inputs))
 
     def loss(self, step: int) -> dict[str, Tensor]:
         return self._errors(self._blurred(step))

@@ -40,7 +40,7 @@ class AudioStore:
         """Return `seconds` of a span's audio from the second `start` on, padded with silence if the span ends earlier."""
         first = round(start * self.rate)
         count = round(seconds * self.rate)
-        samples = read_cache_entry(self._file(span), name=f"the sound of {span.file.name}")["samples"][:, first : first + count].float()
+        samples = read_cache_entry(self._file(span), name=f"the audio of {span.file.name}")["samples"][:, first : first + count].float()
         return F.pad(samples, (0, count - samples.shape[1]))
 
     def is_damaged(self, span: Span) -> bool:
@@ -61,10 +61,11 @@ class AudioStore:
         """Decode and cache the audio of these spans, one clip at a time. `watch` gets the number of spans that are done."""
         clips = (sorted(group, key=lambda span: span.start) for _, group in groupby(spans, key=lambda span: span.file))
         done = 0
-        with prefetching(partial(self._add_clip, warn=warn), clips, threads=threads) as coming:
-            for own, added in coming:
-                added.result()
-                watch(done := done + len(own))
+        with prefetching(partial(self._add_clip, warn=warn), clips, threads=threads) as results:
+            for clip_spans, future in results:
+                future.result()
+                done += len(clip_spans)
+                watch(done)
 
     def _add_clip(self, spans: Sequence[Span], *, warn: Callable[[str], None]) -> None:
         times = [(span.start / span.video.frame_rate, span.start / span.video.frame_rate + span.video.seconds) for span in spans]
@@ -85,7 +86,7 @@ def _audio_until_damage(file: Path, times: Sequence[tuple[float, float]], warn: 
     except InvalidMediaError as error:
         if not file.is_file():
             raise
-        warn(f"warning: {error.problem}; {len(times) - done} of its spans are trained without their sound")
+        warn(f"warning: {error.problem}; {len(times) - done} of its spans are trained without their audio")
         yield from (np.zeros((2, 0), np.float32) for _ in times[done:])
 
 

@@ -24,30 +24,30 @@ from aiprod_components.models.pose_model import load_pose_model
 from aiprod_components.pipelines import parse_request
 
 
-def check_output(output: Path, progress: Progress, *, former: Path | None, is_copy: bool = False) -> None:
+def check_output(output: Path, progress: Progress, *, former_output: Path | None, is_copy: bool = False) -> None:
     """Raise InvalidRequestError if the run's folder or its model folder `output` would overwrite anything that is not the run's own.
 
-    `former` is the output folder of the run's previous start, or None for a new run. `is_copy` says that the run's
-    folder is a copy of another run's. Such a run may switch to a new output folder, and leave `former` to the
+    `former_output` is the output folder of the run's previous start, or None for a new run. `is_copy` says that the run's
+    folder is a copy of another run's. Such a run may switch to a new output folder, and leave `former_output` to the
     original.
     """
     folder = progress.folder
     if folder.resolve().is_relative_to(output.resolve()):
         message = f"the run's folder {folder} has your captions, and lies in the model's; name another --folder"
         raise InvalidRequestError(message, field="folder")
-    if former is None:
+    if former_output is None:
         check_folder(folder, names=(*starts.RUN_FILES, *RUN_ENTRIES), field="folder")
     # The output must not lie in a subfolder that the run uses itself, unless it already did.
-    own = next((name for name in (*starts.RUN_FILES, *RUN_ENTRIES) if output.resolve().is_relative_to(folder.resolve() / name)), None)
-    if own is not None and (former is None or former.resolve() != output.resolve()):
-        raise InvalidRequestError(f"the run needs {folder / own} for itself; name another --output or --folder", field="output")
+    reserved = next((name for name in (*starts.RUN_FILES, *RUN_ENTRIES) if output.resolve().is_relative_to(folder.resolve() / name)), None)
+    if reserved is not None and (former_output is None or former_output.resolve() != output.resolve()):
+        raise InvalidRequestError(f"the run needs {folder / reserved} for itself; name another --output or --folder", field="output")
     # A begun run may get another output folder only if its model is no longer in the former one, or if the run is a copy.
-    is_moved = former is not None and former.resolve() != output.resolve()
-    if former is not None and is_moved and not is_copy and _has_model_of(former, progress) and progress.has_begun("vae"):
-        raise InvalidRequestError(f"{folder} is the run of {former}; name that as --output, or another --folder", field="output")
+    is_moved = former_output is not None and former_output.resolve() != output.resolve()
+    if former_output is not None and is_moved and not is_copy and _has_model_of(former_output, progress) and progress.has_begun("vae"):
+        raise InvalidRequestError(f"{folder} is the run of {former_output}; name that as --output, or another --folder", field="output")
     # The output folder must be empty, apart from unfinished temporary files, or hold this run's model.
     is_empty = not output.exists() or (output.is_dir() and all(PARTIAL_FILE_NAME.fullmatch(file.name) for file in output.iterdir()))
-    has_own_model = former is not None and _has_model_of(output, progress) and (not is_moved or progress.has_ended("vae"))
+    has_own_model = former_output is not None and _has_model_of(output, progress) and (not is_moved or progress.has_ended("vae"))
     if not is_empty and not has_own_model:
         way_out = "name an empty or new --output, or the --folder of the run that has made it"
         raise InvalidRequestError(f"{output} is not empty; {way_out}", field="output")
@@ -57,12 +57,15 @@ def _has_model_of(output: Path, progress: Progress) -> bool:
     """Return whether `output` holds this run's model: a model whose VAE this run has written, or that has no VAE yet."""
     if not (output / MODEL_FILE).is_file():
         return False
-    there = output / "vae.safetensors"
-    parts = (
-        folder for part in ("vae", INITIAL_WEIGHTS) for place in (part, f"{SET_ASIDE}/*/{part}") for folder in progress.folder.glob(place)
+    installed_vae = output / "vae.safetensors"
+    part_folders = (
+        folder
+        for part in ("vae", INITIAL_WEIGHTS)
+        for pattern in (part, f"{SET_ASIDE}/*/{part}")
+        for folder in progress.folder.glob(pattern)
     )
-    own = (file for folder in parts for file in folder.glob(f"**/{WEIGHTS}/vae.safetensors"))
-    return not there.is_file() or any(filecmp.cmp(there, file) for file in own)
+    trained_vaes = (file for folder in part_folders for file in folder.glob(f"**/{WEIGHTS}/vae.safetensors"))
+    return not installed_vae.is_file() or any(filecmp.cmp(installed_vae, file) for file in trained_vaes)
 
 
 def check_estimators(recipe: ModelRecipe, parts: Collection[str]) -> None:

@@ -54,8 +54,8 @@ def spans_of_phase(
     phase: str, spans: Sequence[Span], *, folders: Mapping[str, frozenset[str]], measures: Callable[[Span], Difficulty]
 ) -> list[Span]:
     """Return the spans that a phase focuses on, at least one. `folders` has the digests of the clips in each phase's folder."""
-    if has_phase_folders(folders) and (own := [span for span in spans if span.digest in folders.get(phase, ())]):
-        return own
+    if has_phase_folders(folders) and (in_folder := [span for span in spans if span.digest in folders.get(phase, ())]):
+        return in_folder
     measured = torch.tensor([measures(span) for span in spans])
     if phase in PHASE_RANGES:
         order = _ranks(measured).sum(dim=1).argsort(stable=True)

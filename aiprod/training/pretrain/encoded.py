@@ -95,7 +95,9 @@ def frames_for_view(view: str, frames: Frames) -> Frames:
         return simulate_move(frames, CAMERAS[view])
     if view == FULL or (view == "flow" and min(frames.shape[1:3]) < 256):
         return frames
-    return half_resolution(frames) if view in (HALF, "flow", *ESTIMATORS) else CONTROLS[view](half_resolution(frames)[None])[0]
+    if view in (HALF, "flow", *ESTIMATORS):
+        return half_resolution(frames)
+    return CONTROLS[view](half_resolution(frames)[None])[0]
 
 
 class LatentStore:

@@ -115,7 +115,7 @@ def check_footage(recipe: ModelRecipe, watcher: Watcher, *, noted: Sequence[Mapp
     digests = frozenset(clip.digest for clip in (*unseen, *earlier))
     trained = cut_into_spans((clip for clip in used if clip.digest not in digests), max_spans=recipe.max_spans)
     if all(span.video.num_frames == 1 for span in trained):
-        raise InvalidRequestError(f"{recipe.data} has no video that is not held out, and pictures teach no motion; add clips", field="data")
+        raise InvalidRequestError(f"{recipe.data} has no video that is not held out, and images teach no motion; add clips", field="data")
     measured = cut_into_spans(unseen[:MAX_HELD_OUT], max_spans=recipe.max_spans)
     return Footage([*given, *apart], trained, measured, _phase_folders(given, Path(recipe.data)), digests, recipe.max_spans)
 
@@ -198,7 +198,7 @@ def _check(place: Path, recipe: ModelRecipe, watcher: Watcher, *, noted: Sequenc
         return replace(row, caption=first, other_captions=tuple(others), notes=(*row.notes, *([SHORTENED_NOTE] if is_shortened else [])))
 
     rows = [captioned(row) for row in allow_recorded_files(read_rows(place, encoding=recipe.encoding), noted)]
-    check_text_encoding(rows, noted=noted)
+    check_text_encoding(rows, recorded=noted)
     buckets = [each for each in make_buckets(family, largest=video) if (each.width, each.height) == (video.width, video.height)]
     with watcher.counted("checking clips", len(rows)) as watch:
         clips = check_clips(rows, buckets, inspection_cache=default_inspection_cache(), audio=recipe.sound, with_images=False, watch=watch)
@@ -220,7 +220,7 @@ def _set_apart(clips: Sequence[Clip], place: str) -> list[Clip]:
     videos = list({clip.digest: clip for clip in clips if _is_video(clip)}.values())
     if len(videos) < 2:
         raise InvalidRequestError(
-            f"{place} has fewer than two videos that can be used, and one is held out; add more, or divide a film with "
+            f"{place} has fewer than two videos that can be used, and one is held out; add more, or split a long video with "
             "`aiprod data split`, a short one with --longest 2",
             field="data",
         )

@@ -32,15 +32,18 @@ def make_model_card(run: ModelRun, quality: Quality, videos: Sequence[str]) -> s
     # A text encoder from a local folder is not named, since that would reveal a path.
     encoder = as_code(recipe.text_encoder.partition("@")[0]) if is_named(recipe.text_encoder) else "one from a folder"
     beginning = "" if recipe.weights is None else ", beginning with an earlier model"
+    earlier_knowledge = "" if recipe.weights is None else ", and what that model knew"
+    with_audio = "with audio" if recipe.sound else "without audio"
+    num_clips = len({span.digest for span in spans})
     prompt = shlex.quote(recipe.prompts[0] if recipe.prompts else "a prompt")
     samples = [as_sample(video, text) for video, text in zip(videos, recipe.prompts, strict=True)]
     paragraphs = [
         f"# {size.model.title}",
         (
-            f"A video diffusion model {'with' if recipe.sound else 'without'} sound, trained with AIPROD on "
-            f"{len({span.digest for span in spans})} clips of {format_duration(run.footage.seconds)} in all{beginning}. "
+            f"A video diffusion model {with_audio}, trained with AIPROD on "
+            f"{num_clips} clips of {format_duration(run.footage.seconds)} in all{beginning}. "
             f"It has learnt videos of {recipe.video.describe()} at {recipe.size.frame_rate:g} a second, and makes longer ones in chunks. "
-            f"It knows only what its clips show{'' if recipe.weights is None else ', and what that model knew'}."
+            f"It knows only what its clips show{earlier_knowledge}."
         ),
         (
             f"Its denoiser and its refiner have {backbone.attention_blocks} attention and {backbone.convolution_blocks} convolution blocks "

@@ -55,20 +55,22 @@ class ModelFolder:
     def __init__(self, output: Path, progress: Progress) -> None:
         self._output = output
         self._progress = progress
-        self._record = progress.folder / INSTALLED_FILE
-        self._digests: dict[str, str] = json.loads(self._record.read_bytes()) if self._record.is_file() else {}
+        self._record_file = progress.folder / INSTALLED_FILE
+        self._digests: dict[str, str] = json.loads(self._record_file.read_bytes()) if self._record_file.is_file() else {}
 
     def adopt(self) -> None:
         """Create the record of digests if it is missing. Older releases kept none, so the run's current weights count as installed."""
-        if not self._record.is_file():
-            self._note({name.as_posix(): digest_of_file(file) for name, file in files_in([self._progress.model]).items()})
+        if not self._record_file.is_file():
+            self._record_digests({name.as_posix(): digest_of_file(file) for name, file in files_in([self._progress.model]).items()})
 
     def is_foreign(self, name: str) -> bool:
         """Return whether the output has a file of this name that the run did not write, or that was edited since."""
         if not (file := self._output / name).exists():
             return False
-        of_rounds = (own for place in ROUND_FOLDER_GLOBS for own in self._progress.folder.glob(f"{place}/{WEIGHTS}/{glob.escape(name)}"))
-        own = (each for each in (self._progress.model / name, *of_rounds) if each.is_file())
+        round_files = (
+            own for pattern in ROUND_FOLDER_GLOBS for own in self._progress.folder.glob(f"{pattern}/{WEIGHTS}/{glob.escape(name)}")
+        )
+        own = (each for each in (self._progress.model / name, *round_files) if each.is_file())
         return not (file.is_file() and (any(filecmp.cmp(file, each) for each in own) or digest_of_file(file) == self._digests.get(name)))
 
     def check_replaceable(self, names: Iterable[str]) -> None:
@@ -99,7 +101,7 @@ class ModelFolder:
         if MODEL_FILE in outdated:  # the only field that a run can change
             levels = {"refinement_sigmas": json.loads(files[MODEL_FILE].read_bytes())["refinement_sigmas"]}
             write_file(self._output / MODEL_FILE, json.dumps(json.loads((self._output / MODEL_FILE).read_bytes()) | levels, indent=2))
-        self._note({name: digest_of_file(file) for name, file in files.items()})
+        self._record_digests({name: digest_of_file(file) for name, file in files.items()})
 
     def remove(self, names: Iterable[str]) -> None:
         """Delete those of these files that are the run's own."""
@@ -115,12 +117,12 @@ class ModelFolder:
             (self._output / SAMPLES).mkdir(exist_ok=True)
             file = write_new(self._output / SAMPLES / f"{number}.mp4", video)
             names.append(f"{SAMPLES}/{file.name}")
-            self._note({names[-1]: digest_of_file(file)})
+            self._record_digests({names[-1]: digest_of_file(file)})
         return names
 
     def _has(self, name: str, file: Path) -> bool:
         return (self._output / name).is_file() and filecmp.cmp(file, self._output / name)
 
-    def _note(self, digests: Mapping[str, str]) -> None:
+    def _record_digests(self, digests: Mapping[str, str]) -> None:
         self._digests |= digests
-        write_file(self._record, json.dumps(self._digests, indent=2))
+        write_file(self._record_file, json.dumps(self._digests, indent=2))

@@ -71,17 +71,19 @@ class PartObjectives:
         self._watcher = watcher
         self._size = recipe.sized
         self._device = torch.device(recipe.device)
-        self._unseen = pick_varied_spans(footage.held_out, HELD_OUT_SPANS)  # the validation spans
+        self._validation_spans = pick_varied_spans(footage.held_out, HELD_OUT_SPANS)
         # The spans that the denoiser's phases train on. A short run encodes no more spans than its steps will see.
-        self._seen = pick_varied_spans(footage.trained, sum(recipe.parts[phase].steps * recipe.parts[phase].batch for phase in PHASES))
+        self._phase_spans = pick_varied_spans(
+            footage.trained, sum(recipe.parts[phase].steps * recipe.parts[phase].batch for phase in PHASES)
+        )
         self._audio_store = AudioStore(cache / "sounds", self._size.audio_vae.sample_rate)
 
-    def count_steps(self, left: Round) -> int:
-        """Return the number of steps of the round `left`. The preview is always fitted anew, with all its steps."""
-        return self.recipe.parts[left.part].steps if left.part == "preview" else left.steps
+    def count_steps(self, next_round: Round) -> int:
+        """Return the number of steps of a round. The preview is always fitted anew, with all its steps."""
+        return self.recipe.parts[next_round.part].steps if next_round.part == "preview" else next_round.steps
 
-    def objective(self, left: Round, workspace: Workspace) -> Trainable:
-        """Return the objective of the round `left`. Training continues from the network in `workspace.weights`, if it exists."""
+    def objective(self, next_round: Round, workspace: Workspace) -> Trainable:
+        """Return the objective of a round. Training continues from the network in `workspace.weights`, if it exists."""
         makers: Mapping[str, Callable[[str, Any, Workspace], Trainable]] = {
             "vae": self._vae,
             **dict.fromkeys(PHASES, self._phase),
@@ -99,8 +101,8 @@ class PartObjectives:
             **dict.fromkeys(OPTIONAL_CONTROLS, self._control),
             **dict.fromkeys(CAMERAS, self._camera),
         }
-        goes_on = (workspace.weights / f"{PARTS[left.part].network}.safetensors").is_file()
-        objective = makers[left.part](left.part, recipe_of_round(self.recipe, left, goes_on=goes_on), workspace)
+        goes_on = (workspace.weights / f"{PARTS[next_round.part].network}.safetensors").is_file()
+        objective = makers[next_round.part](next_round.part, recipe_of_round(self.recipe, next_round, goes_on=goes_on), workspace)
         if isinstance(objective, Objective):
             objective.prefetch_threads = min(torch.get_num_threads(), MAX_PREFETCHED_BATCHES)
         return objective
@@ -110,10 +112,10 @@ class PartObjectives:
         return VAEObjective(made, workspace, crops, varied=replace(crops, windows_a_span=FITTED_CROPS_PER_SPAN))
 
     def _phase(self, part: str, made: Any, workspace: Workspace) -> Trainable:
-        trained = self._seen
+        trained = self._phase_spans
         rows = self.recipe.parts[part].rows
         full_fraction = self._size.full_fraction
-        stores = self._encoded(workspace, HALF, [*trained, *self._unseen])
+        stores = self._encoded(workspace, HALF, [*trained, *self._validation_spans])
         full = self._subset(part=part, limit=self._size.full_spans)
         self._encoded(workspace, FULL, full)
         own = spans_of_phase(part, trained, folders=self.footage.folders, measures=stores.latents.measures)
@@ -122,7 +124,7 @@ class PartObjectives:
             (SpanPool(HALF, trained, rows=rows), (1 - full_fraction) * (1 - self.recipe.phase_share)),
             (SpanPool(FULL, full, rows=max(rows // FULL_RESOLUTION_TOKEN_FACTOR, 1)), full_fraction),
         ]
-        source = SpanSource(stores, pools, self._unseen, CAPTION_DROPOUT, made.accumulation)
+        source = SpanSource(stores, pools, self._validation_spans, CAPTION_DROPOUT, made.accumulation)
         return FlowObjective(made, workspace, source, self._prompts(workspace, [*trained, *full], learns=part != "refinement"))
 
     def _upsampler(self, part: str, made: Any, workspace: Workspace) -> Trainable:
@@ -133,16 +135,16 @@ class PartObjectives:
 
     def _refiner(self, part: str, made: Any, workspace: Workspace) -> Trainable:
         spans = self._subset(part=part, limit=self._size.full_spans)
-        self._encoded(workspace, HALF, [*spans, *self._unseen])
-        source = self._source(part, workspace, FULL, spans, self._unseen)
+        self._encoded(workspace, HALF, [*spans, *self._validation_spans])
+        source = self._source(part, workspace, FULL, spans, self._validation_spans)
         return FlowObjective(made, workspace, source, self._prompts(workspace, spans))
 
     def _distilled(self, part: str, made: Any, workspace: Workspace) -> Trainable:
         return DistillationObjective(
             made,
             workspace,
-            self._source(part, workspace, HALF, self._seen, self._unseen[: self.recipe.parts[part].steps], dropout=0.0),
-            self._prompts(workspace, self._seen),
+            self._source(part, workspace, HALF, self._phase_spans, self._validation_spans[: self.recipe.parts[part].steps], dropout=0.0),
+            self._prompts(workspace, self._phase_spans),
             sigmas=self._size.model.distilled_sigmas,
             guidance_scale=self._size.model.guidance_scale,
             cache=workspace.output.parent / TRAJECTORIES / f"{self.recipe.parts[part].rows}",
@@ -150,14 +152,14 @@ class PartObjectives:
 
     def _control(self, part: str, made: Any, workspace: Workspace) -> Trainable:
         spans = self._subset(part=part, limit=self._size.spans_of(part), moving=True)
-        unseen = pick_varied_spans(_moving(self._unseen), max(len(spans) // 8, 1))
+        unseen = pick_varied_spans(_moving(self._validation_spans), max(len(spans) // 8, 1))
         self._encoded(workspace, part, [*spans, *unseen])
         source = self._source(part, workspace, HALF, spans, unseen, dropout=CONTROL_DROPOUT)
         return FlowObjective(made, workspace, source, self._prompts(workspace, spans))
 
     def _camera(self, part: str, made: Any, workspace: Workspace) -> Trainable:
         spans = self._subset(part=part, limit=self._size.spans_of(part), moving=True)
-        unseen = pick_varied_spans(_moving(self._unseen), max(len(spans) // 8, 1))
+        unseen = pick_varied_spans(_moving(self._validation_spans), max(len(spans) // 8, 1))
         motion_of = self._encoded(workspace, CAMERA_MOTION, [*spans, *unseen]).latents.camera_motion
         still = still_spans(spans, motion_of)
         return FlowObjective(
@@ -213,12 +215,12 @@ class PartObjectives:
         trained = pick_varied_spans(trained, self.recipe.parts[part].steps * self.recipe.parts[part].batch)
         unseen = pick_varied_spans(unseen, HELD_OUT_SPANS)
         if missing := self._audio_store.missing(_own_clips([*trained, *unseen])):
-            with self._watcher.counted("reading sounds", len(missing)) as watch:
+            with self._watcher.counted("reading audio", len(missing)) as watch:
                 self._audio_store.add(missing, watch=watch, warn=self._watcher.say, threads=torch.get_num_threads())
         wait_for_all()
         trained, unseen = ([span for span in spans if not self._audio_store.is_damaged(span)] for spans in (trained, unseen))
         if not trained:
-            raise InvalidRequestError("the sound of no trained clip can be decoded; add a clip with sound", field="data")
+            raise InvalidRequestError("no trained clip has audio that can be decoded; add a clip with audio", field="data")
         return trained, unseen
 
     def _encoded(self, workspace: Workspace, view: str, spans: Sequence[Span]) -> Stores:
@@ -240,7 +242,7 @@ class PartObjectives:
 
     def _prompts(self, workspace: Workspace, spans: Sequence[Span], *, learns: bool = False) -> CachedPromptEncoder:
         store = HiddenStateCache(self._cache / "captions")
-        captions = (caption for span in (*spans, *self._unseen) for caption in span.captions)
+        captions = (caption for span in (*spans, *self._validation_spans) for caption in span.captions)
         if missing := store.missing(own_shard(list(dict.fromkeys(["", *captions])))):
             with self._watcher.counted("encoding captions", len(missing)) as watch:
                 store.add(missing, weights=workspace.weights, device=self._device, watch=watch)

@@ -47,9 +47,9 @@ PARTS: Mapping[str, Part] = {
     "audio_vae": Part("the audio VAE", "audio_vae", (), 16, 1e-4, is_audio=True),
     "vocoder": Part("the vocoder", "vocoder", (), 8, 1e-4, is_audio=True),
     "sound": Part(
-        "the sound", "sound_stream", ("refinement", "audio_vae"), 8, 1e-4, runs_with=(*DENOISER_PHASES, "audio_vae"), is_audio=True
+        "the audio", "sound_stream", ("refinement", "audio_vae"), 8, 1e-4, runs_with=(*DENOISER_PHASES, "audio_vae"), is_audio=True
     ),
-    "listening": Part("following a given sound", "sound_stream", ("sound",), 8, 5e-5, runs_with=("sound",), is_audio=True),
+    "listening": Part("following given audio", "sound_stream", ("sound",), 8, 5e-5, runs_with=("sound",), is_audio=True),
     "tiny_decoder": Part("the tiny decoder", "tiny_decoder", ("vae",), 8, 3e-4, runs_with=("vae",), is_optional=True),
     **{name: _optional_lora(name, f"the control for {name}") for name in OPTIONAL_CONTROLS},
     **{name: _optional_lora(name, f"the camera LoRA for {move.replace('_', ' ')}") for name, move in CAMERAS.items()},

@@ -120,7 +120,7 @@ def plan_model(
     recipe = apply_user_settings(fields, wishes, chosen=named)
     check_device(recipe.device, gpu_is_elsewhere=True)
     original = None if noted is None else _original_of(folder, noted)
-    check_output(Path(recipe.output), progress, former=None if noted is None else Path(noted.output), is_copy=original is not None)
+    check_output(Path(recipe.output), progress, former_output=None if noted is None else Path(noted.output), is_copy=original is not None)
     if original is not None and "output" not in wishes and Path(recipe.output, MODEL_CARD_FILE).is_file():
         raise InvalidRequestError(
             f"{folder} is a copy of {original}, and would change that run's model {recipe.output}; add --output with a new folder, "
@@ -316,7 +316,7 @@ def _with_footage(
 
 def _with_audio(recipe: ModelRecipe, footage: Footage, *, is_requested: bool) -> ModelRecipe:
     if is_requested and not footage.has_audio:
-        cause = "no trained clip has sound" if recipe.sound else "the run has sound=false"
+        cause = "no trained clip has audio" if recipe.sound else "the run has sound=false"
         raise InvalidRequestError(f"sound cannot be trained: {cause}; leave sound and its parts out", field="sound")
     return recipe.model_copy(update={"sound": footage.has_audio})
 

@@ -62,12 +62,12 @@ class Quality:
     fvd: float | None  # of videos generated from the spans' captions; None without I3D's weights
 
 
-def measure_similarity(ours: Frames, true: Frames) -> Similarity:
-    """Return the PSNR and SSIM of `ours` against `true`. Frames are compared one by one, since a clip in float32 takes gigabytes."""
+def measure_similarity(frames: Frames, reference: Frames) -> Similarity:
+    """Return the PSNR and SSIM of `frames` against `reference`. Frames are compared one by one, since a clip in float32 takes gigabytes."""
     from torchmetrics.functional.image import structural_similarity_index_measure
 
     errors, similarities = list[float](), list[float]()
-    for pair in zip(ours, true, strict=True):
+    for pair in zip(frames, reference, strict=True):
         one, other = (rearrange(frame, "h w c -> 1 c h w") / 255 for frame in pair)
         errors.append((one - other).square().mean().item())
         similarities.append(cast(Tensor, structural_similarity_index_measure(one, other, data_range=1.0)).item())

@@ -20,8 +20,8 @@ MAX_SHOWN = 8  # max number of held-out captions whose final videos are shown
 def write_report(run: ModelRun, quality: Quality | None = None) -> None:
     """Write the report. `quality` is None until all parts have ended."""
     recipe, progress = run.recipe, run.progress
-    of_vae = vae_table(progress.result_of("vae")) if progress.has_ended("vae") else []
-    tables = [of_vae if quality is None else quality_table(quality), parts_table(run)]
+    vae_metrics = vae_table(progress.result_of("vae")) if progress.has_ended("vae") else []
+    tables = [vae_metrics if quality is None else quality_table(quality), parts_table(run)]
     # The title of each round (one stretch of training a part), by the round's folder.
     rounds = {
         folder: PARTS[part].title if number == 1 else f"{PARTS[part].title}, round {number}"
@@ -31,7 +31,7 @@ def write_report(run: ModelRun, quality: Quality | None = None) -> None:
     samples = [_round_samples(folder, title, below=run.folder) for folder, title in rounds.items()]
     page = PAGE.format(
         title=escape(printable_name(run.output.name)),
-        facts=escape(f"{recipe.sized.model.title}, {recipe.video.describe()}, from {printable_name(recipe.data)}"),
+        summary=escape(f"{recipe.sized.model.title}, {recipe.video.describe()}, from {printable_name(recipe.data)}"),
         curves="\n".join([*map(_html, filter(None, tables)), *(_curves(folder, title) for folder, title in rounds.items())]),
         samples="\n".join(["" if quality is None else _final_samples(run), *samples]),
     )
@@ -59,7 +59,8 @@ def _round_samples(folder: Path, title: str, *, below: Path) -> str:
     shown = [f"<h2>{escape(title)}</h2>"] if rows else []
     for files in rows.values():
         caption = files[-1].with_suffix(".txt")
-        shown.append(f"<p>{escape(caption.read_text(encoding='utf-8')) if caption.is_file() else ''}</p>")
+        text = caption.read_text(encoding="utf-8") if caption.is_file() else ""
+        shown.append(f"<p>{escape(text)}</p>")
         shown += (video_html(file.relative_to(below), _name_of(file.parent.name)) for file in files)
     return "\n".join(shown)
 

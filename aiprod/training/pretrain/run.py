@@ -78,8 +78,8 @@ def _record_start(run: ModelRun, watcher: Watcher) -> None:
             shutil.rmtree(folder, ignore_errors=True)
     weights_before = files_in(progress.latest_weights())
     if run.outdated:
-        place = progress.set_aside(run.outdated, named=run.named)
-        watcher.say(f"set aside in {place}, to begin anew: {', '.join(run.outdated)}")
+        moved_to = progress.set_aside(run.outdated, named=run.named)
+        watcher.say(f"set aside in {moved_to}, to begin anew: {', '.join(run.outdated)}")
     for change in record_run(run):
         watcher.say(change)
     _write_first_weights(run)
@@ -100,13 +100,15 @@ def _parts_to_train(run: ModelRun, watcher: Watcher) -> Generator[PartToTrain]:
     with closing(objectives.reader):
         # Rounds with a checkpoint are finished first. Resumed later, they would miss what the parts before them learn in this run.
         for only_begun in (True, False):
-            rounds = [left for part, left in progress.rounds_left(recipe).items() if part in run.left]
-            rounds = [left for left in rounds if list_checkpoints(left.folder) or not only_begun]
+            rounds = [next_round for part, next_round in progress.rounds_left(recipe).items() if part in run.left]
+            rounds = [next_round for next_round in rounds if list_checkpoints(next_round.folder) or not only_begun]
             wait_for_all()
-            for left in rounds:
+            for next_round in rounds:
                 earlier = sum(progress.result_of(each).steps for each in filter(progress.has_ended, recipe.trained_parts))
-                train = partial(_train_round, run, left, objectives, watcher)
-                yield PartToTrain(left.part, PARTS[left.part].title, left.folder, objectives.count_steps(left), earlier, train)
+                train = partial(_train_round, run, next_round, objectives, watcher)
+                yield PartToTrain(
+                    next_round.part, PARTS[next_round.part].title, next_round.folder, objectives.count_steps(next_round), earlier, train
+                )
         if is_rank_zero() and not progress.rounds_left(recipe):
             _write_magnitudes(run, watcher)
             ModelFolder(run.output, progress).install()

@@ -34,14 +34,15 @@ ORIGINAL_FOLDER, DECODED_FOLDER = "true", "decoded"  # subfolders for the origin
 def measure_vae(weights: Path, spans: Sequence[Span], reader: FrameReader, *, folder: Path, device: torch.device) -> Similarity:
     """Return how well the VAE in `weights` reconstructs held-out spans, and write some of them beside their reconstructions."""
     vae = load_model(VideoVAE, VideoVAEConfig, weights / "vae").to(device)
-    found = list[Similarity]()
+    similarities = list[Similarity]()
     for number, span in enumerate(pick_varied_spans(spans, NUM_MEASURED_SPANS)):
-        true = reader.frames(span)
-        decoded = to_bytes(decode(vae, encode(vae, true, device=device)))[0]
-        found.append(measure_similarity(decoded, true))
-        for name, frames in ((ORIGINAL_FOLDER, true), (DECODED_FOLDER, decoded)) if number < NUM_SAVED_VIDEOS else ():
-            _write_video(frames, folder / name / f"{number}.mp4", frame_rate=span.video.frame_rate)
-    return Similarity(*map(fmean, zip(*found, strict=True)))
+        original = reader.frames(span)
+        decoded = to_bytes(decode(vae, encode(vae, original, device=device)))[0]
+        similarities.append(measure_similarity(decoded, original))
+        if number < NUM_SAVED_VIDEOS:
+            for name, frames in ((ORIGINAL_FOLDER, original), (DECODED_FOLDER, decoded)):
+                _write_video(frames, folder / name / f"{number}.mp4", frame_rate=span.video.frame_rate)
+    return Similarity(*map(fmean, zip(*similarities, strict=True)))
 
 
 class PhaseSampler:

@@ -59,7 +59,7 @@ class SpanBatch:
         return ["" if rng.random() < self.dropout else rng.choice(span.captions) for span in self.spans]
 
     def halved(self) -> Float[Tensor, "B C T h w"]:
-        return self._seen_as(HALF)
+        return self._latents_in_view(HALF)
 
     def first_frames(self) -> Float[Tensor, "B C 1 H W"]:
         return self.latents[:, :, :1]  # the VAE is causal, so the first latent frame encodes the first frame alone
@@ -71,7 +71,7 @@ class SpanBatch:
 
     def control(self, name: str, *, downscale: int) -> Float[Tensor, "B C T h w"]:
         assert downscale == 1 and self.view == HALF, "controls are kept at the size of stage 1"
-        return self._seen_as(name)
+        return self._latents_in_view(name)
 
     def waveforms(self, rng: random.Random, *, seconds: float, rate: int) -> Waveforms:
         assert rate == self.stores.audio.rate
@@ -81,7 +81,7 @@ class SpanBatch:
     def _encoded(self) -> list[Encoded]:
         return [self.stores.latents.read(self.view, span) for span in self.spans]
 
-    def _seen_as(self, view: str) -> Tensor:
+    def _latents_in_view(self, view: str) -> Tensor:
         return torch.stack([self.stores.latents.read(view, span).latents for span in self.spans])
 
 

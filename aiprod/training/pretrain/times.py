@@ -10,8 +10,11 @@ TIME = re.compile(r"\s*(\d+(?:\.\d+)?)\s*([a-z]+?)s?\s*", re.IGNORECASE)  # a nu
 def parse_duration(time: str) -> float:
     """Return the seconds in a text such as `36h` or `6 weeks`. Raises ValueError if the text is no positive duration."""
     match = TIME.fullmatch(time)
-    unit = match[2].lower() if match else ""
-    seconds = float(match[1]) * UNITS.get(SHORT_UNITS.get(unit, unit), 0) if match else 0
+    seconds = 0.0
+    if match:
+        unit = match[2].lower()
+        unit_seconds = UNITS.get(SHORT_UNITS.get(unit, unit), 0)
+        seconds = float(match[1]) * unit_seconds
     if not seconds:
         raise ValueError(f'time must be some minutes, hours, days or weeks, such as 36h or "6 weeks", got {time!r}')
     return seconds

@@ -46,13 +46,13 @@ def distance_to_tones(pixels: Float[Tensor, "... 3"], tones: Float[Tensor, "2 3"
     return (pixels - base).norm(dim=-1), base
 
 
-def camera_path(camera: str, t: Float[Tensor, " T"], *, pace: float) -> tuple[Float[Tensor, "2 T"], Float[Tensor, " T"]]:
+def camera_path(camera: str, t: Float[Tensor, " T"], *, speed: float) -> tuple[Float[Tensor, "2 T"], Float[Tensor, " T"]]:
     """Return a camera move's shift and zoom at the times `t`. A point x of the world appears at (x + shift) * zoom.
 
-    `pace` is the camera's speed relative to the renderer's.
+    `speed` is the camera's speed relative to the renderer's.
     """
     across, down, zoom = CAMERAS[camera]
-    return torch.stack([across * t, down * t]) * pace, torch.exp(zoom * pace * t)
+    return torch.stack([across * t, down * t]) * speed, torch.exp(zoom * speed * t)
 
 
 def read_background(pixels: Float[Tensor, "T H W 3"], *, t: Float[Tensor, " T"]) -> BackgroundReading:
@@ -122,7 +122,7 @@ def _correlation(guess: tuple[str, tuple[float, float], str, float], fraction: T
     """Correlate the light tone's fraction, where the background is visible, with the prediction of (pattern, offset, camera, pace)."""
     pattern, (off_x, off_y), camera, pace = guess
     height, width = fraction.shape[1:]
-    shift, zoom = camera_path(camera, t, pace=pace)
+    shift, zoom = camera_path(camera, t, speed=pace)
     y = ((torch.arange(height) + 0.5) / height - 0.5)[:, None]
     x = ((torch.arange(width) + 0.5 - width / 2) / height)[None, :]
     zoom = zoom[:, None, None]

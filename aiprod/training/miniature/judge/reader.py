@@ -26,16 +26,15 @@ from aiprod.training.miniature.world.scenes import MOTIONS, SIZES, SPEEDS
 
 # The max errors of a clean clip. Lengths are in frame heights, colours in 8-bit levels.
 MAX_COLOUR_ERROR = 36.0  # distance of an object's colour from the palette's; an even blend with the background is off by at least 47
-# RMS errors of the fitted motion: in position, in the logarithm of the size, and in angle. Angles are multiplied by
-# the shape's order of symmetry; random angles give 1.4.
-MAX_PATH_ERROR, MAX_SCALE_ERROR, MAX_ANGLE_ERROR = 0.06, 0.15, 0.9
+MAX_PATH_ERROR = 0.06  # RMS error of the fitted motion's positions
+MAX_SCALE_ERROR = 0.15  # RMS error in the logarithm of the size
+MAX_ANGLE_ERROR = 0.9  # RMS error of the angle times the shape's order of symmetry; random angles give 1.4
 MAX_BLUR = 1.1  # sigma of an object's blur, in pixels of a frame 64 pixels high
-# The fraction of an object's pixels that may be clearly wrong, in frames where it is unoccluded, and where it is partly hidden.
-MAX_WRONG_PIXELS, MAX_WRONG_PIXELS_OCCLUDED = 0.15, 0.25
+MAX_WRONG_PIXELS = 0.15  # fraction of an object's pixels that are clearly wrong, in frames where it is unoccluded
+MAX_WRONG_PIXELS_OCCLUDED = 0.25  # the same, in frames where it is partly hidden
 MAX_AMBIGUOUS_FRAMES = 0.2  # fraction of the frames in which an object looks more like another shape
-# A pixel is unexplained if its colour is further than UNEXPLAINED_DISTANCE from every known colour and blend. MAX_UNEXPLAINED
-# limits the number of such pixels, relative to the objects' area.
-UNEXPLAINED_DISTANCE, MAX_UNEXPLAINED = 35.0, 0.15
+UNEXPLAINED_DISTANCE = 35.0  # a pixel is unexplained if its colour is this far from every known colour and blend
+MAX_UNEXPLAINED = 0.15  # number of unexplained pixels, relative to the objects' area
 _PHASES = 40  # number of starting phases that are tried for periodic motions
 
 
@@ -143,7 +142,7 @@ def _fit_cameras(tracks: list[Track], background: BackgroundReading, *, t: Tenso
     """Fit the tracks under each possible camera; the best fit comes first, and a static camera before equally good ones."""
     options = []
     for camera, pace in background.cameras:
-        shift, zoom = camera_path(camera, t, pace=pace)
+        shift, zoom = camera_path(camera, t, speed=pace)
         fits = tuple(_fit_motion(track, shift=shift, zoom=zoom, frame_rate=frame_rate) for track in tracks)
         options.append(_CameraFit(camera, shift, zoom, fits))
     minimum = min(option.cost for option in options)
@@ -250,7 +249,9 @@ def _relate(tracks: list[Track]) -> tuple[str | None, tuple[int, ...]]:
         return "in front of", (0, 1)
     dx, dy = (tracks[1].poses - tracks[0].poses)[:, :2].nanmean(dim=0).tolist()
     across = abs(dx) >= abs(dy)
-    return "left of" if across else "above", (0, 1) if (dx if across else dy) >= 0 else (1, 0)
+    offset = dx if across else dy
+    order = (0, 1) if offset >= 0 else (1, 0)
+    return "left of" if across else "above", order
 
 
 # --- scoring a reading

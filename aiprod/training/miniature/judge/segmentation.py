@@ -39,29 +39,31 @@ def downscale_frames(frames: UInt8[Tensor, "T H W 3"]) -> Float[Tensor, "T H W 3
     return rearrange(F.adaptive_avg_pool2d(pixels, small), "t c h w -> t h w c")
 
 
-def find_colours(pixels: Float[Tensor, "T H W 3"], away: Float[Tensor, "T H W"], tones: Tensor) -> list[tuple[str, Tensor, float]]:
+def find_colours(
+    pixels: Float[Tensor, "T H W 3"], background_distance: Float[Tensor, "T H W"], tones: Tensor
+) -> list[tuple[str, Tensor, float]]:
     """Return up to two palette colours that fill areas of the clip, each as (name, measured colour, distance from the palette).
 
-    `away` is each pixel's colour distance from the background, and `tones` are the background's two colours.
+    `background_distance` is each pixel's colour distance from the background, and `tones` are the background's two colours.
     """
     palette = torch.tensor(list(COLOURS.values()), dtype=torch.float32)
-    foreground = away > MIN_FOREGROUND_DISTANCE
+    foreground = background_distance > MIN_FOREGROUND_DISTANCE
     candidates = pixels[foreground]
     nearest = torch.cdist(candidates, palette).min(dim=1)
-    label = torch.full(away.shape, -1)
+    label = torch.full(background_distance.shape, -1)
     label[foreground] = torch.where(nearest.values < MAX_PALETTE_DISTANCE, nearest.indices, -1)
     block = label[:, :-1, :-1]
     solid = (block == label[:, 1:, :-1]) & (block == label[:, :-1, 1:]) & (block == label[:, 1:, 1:])  # 2x2 blocks leave out edges
-    early = solid[: max(len(solid) // 3, 1)]  # later a thing may have shrunk too far
+    early = solid[: max(len(solid) // 3, 1)]  # later an object may have shrunk too far
     counts = torch.bincount(block[: len(early)][early & (block[: len(early)] >= 0)], minlength=len(palette))
     found = {}
     for index in counts.argsort(descending=True)[:3].tolist():
         if counts[index] < max(3 * len(early), 0.03 * counts.max()):
             continue
-        here = solid & (block == index)
-        strength = away[:, :-1, :-1][here]
-        mine = pixels[:, :-1, :-1][here][strength > 0.9 * strength.quantile(0.9)]  # those least mixed with the background
-        found[index] = mine.median(dim=0).values
+        in_colour = solid & (block == index)
+        contrast = background_distance[:, :-1, :-1][in_colour]
+        purest = pixels[:, :-1, :-1][in_colour][contrast > 0.9 * contrast.quantile(0.9)]  # those least mixed with the background
+        found[index] = purest.median(dim=0).values
     pure = [index for index in found if not _is_blend(found[index], [*tones, *(found[other] for other in found if other != index)])]
     return [(list(COLOURS)[index], found[index], (found[index] - palette[index]).norm().item()) for index in pure[:2]]
 

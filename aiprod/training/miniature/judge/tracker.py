@@ -26,9 +26,9 @@ OCCLUSION_MARGIN = 1  # pixels around an occluding object in which its colour mi
 EDGE_WIDTH = 1.2  # width in pixels of a rendered edge
 # Order of each shape's rotational symmetry; 0 for round shapes.
 SYMMETRY = {"ball": 0, "square": 4, "triangle": 3, "star": 5, "ring": 0, "cross": 4}
-# Shapes are compared on a polar grid with this many angles and rings. The grid extends to _GRID_RADIUS times the radius of
-# a disc that has the shape's area.
-_ANGLES, _RINGS, _GRID_RADIUS = 72, 14, 1.75
+_ANGLES = 72  # shapes are compared on a polar grid with this many angles
+_RINGS = 14  # number of rings of the polar grid
+_GRID_RADIUS = 1.75  # extent of the polar grid, relative to the radius of a disc that has the shape's area
 # The blurs of the shape templates, as sigma relative to the radius of that disc.
 _RELATIVE_BLURS = tuple(0.03 * 1.25**step for step in range(14))
 

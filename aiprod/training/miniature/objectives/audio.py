@@ -62,11 +62,11 @@ class AudioSource:
     def draw(self, number: int, rng: random.Random) -> Waveforms:
         """Render the batch `number`. Each scene's audio gets a random gain, and the first `foreign_rows` clips are random noises."""
         settings = self.sounds
-        heard = replace(settings.mix, motions=AUDIBLE_MOTIONS)
-        mixes = [heard if rng.random() < settings.sounding else settings.mix for _ in range(settings.batch)]
+        audible_mix = replace(settings.mix, motions=AUDIBLE_MOTIONS)
+        mixes = [audible_mix if rng.random() < settings.sounding else settings.mix for _ in range(settings.batch)]
         scenes = [scenes_from_seeds([drawn], mix=mix)[0] for drawn, mix in zip(draw_seeds(rng, settings.batch), mixes, strict=True)]
-        levels = torch.tensor([rng.uniform(MIN_GAIN, 1) for _ in scenes])
-        rendered = render_waveforms(scenes, seconds=self.seconds, rate=self.rate) * levels[:, None, None]
+        gains = torch.tensor([rng.uniform(MIN_GAIN, 1) for _ in scenes])
+        rendered = render_waveforms(scenes, seconds=self.seconds, rate=self.rate) * gains[:, None, None]
         for row in range(settings.foreign_rows):
             rendered[row] = random_audio(rng, seconds=self.seconds, rate=self.rate)
         return rendered

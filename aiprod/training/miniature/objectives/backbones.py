@@ -57,18 +57,18 @@ class RenderedDistillationRecipe(DistillationRecipe):
 
 def distillation_objective(recipe: RenderedDistillationRecipe, *, output: Path) -> DistillationObjective:
     family = make_family(FAMILY, weights=str(output))
-    kind = CachedClips(size=recipe.size, num_frames=recipe.num_frames, count=recipe.count, batch=recipe.batch, weight=1, mix=recipe.mix)
+    clips = CachedClips(size=recipe.size, num_frames=recipe.num_frames, count=recipe.count, batch=recipe.batch, weight=1, mix=recipe.mix)
     captions = Captions(english_share=recipe.english_share, dropout=0, attribute_drop=ATTRIBUTE_DROP)
-    source = ClipSource([kind], captions, Path(recipe.cache), output, recipe.device, held_out_clips=recipe.held_out)
-    sampled = (kind, captions, recipe.seed, recipe.held_out, recipe.student_steps, recipe.pace, recipe.pinned_share)
+    source = ClipSource([clips], captions, Path(recipe.cache), output, recipe.device, held_out_clips=recipe.held_out)
+    cache_key = (clips, captions, recipe.seed, recipe.held_out, recipe.student_steps, recipe.pace, recipe.pinned_share)
     return DistillationObjective(
         recipe,
         workspace_in(output),
         source,
         load_prompt_encoder(output, recipe.device),
-        sigmas=shifted_flow(recipe.student_steps, shift=family.sampling.shift.at(family.grid.tokens_of(kind.video))),
+        sigmas=shifted_flow(recipe.student_steps, shift=family.sampling.shift.at(family.grid.tokens_of(clips.video))),
         guidance_scale=family.sampling.guidance.scale,
-        cache=Path(recipe.cache) / f"trajectories_{digest_of_sampling(sampled, weights=output)}",
+        cache=Path(recipe.cache) / f"trajectories_{digest_of_sampling(cache_key, weights=output)}",
     )
 
 

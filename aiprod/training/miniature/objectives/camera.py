@@ -47,7 +47,7 @@ class CameraObjective(FlowObjective):
 
     def __init__(self, recipe: CameraRecipe, *, output: Path) -> None:
         super().__init__(recipe, workspace_in(output), recipe.source(output), load_prompt_encoder(output, recipe.device))
-        self._things = recipe.things
+        self._object_weight = recipe.things
         self.lora = Adapters(self.model, **recipe.shared.model_dump())
         self.moves = None if recipe.moves is None else Adapters(self.model, **recipe.moves.model_dump(), stack=(len(CAMERAS),))
         self.model.add_module("lora", self.lora)
@@ -71,8 +71,8 @@ class CameraObjective(FlowObjective):
         frames, height, width = levels.shape[2:]
         rate = batch.video.frame_rate / GRID.time
         masks = render(cast(Batch, batch).scenes, num_frames=frames, height=4 * height, width=4 * width, frame_rate=rate).masks
-        has_thing = max_pool2d(masks.any(dim=2).float(), 4)[:, None] > 0
-        return super().weigh_tokens(batch, levels) * torch.where(has_thing & (levels < MAX_WEIGHTED_NOISE), self._things, 1.0)
+        has_object = max_pool2d(masks.any(dim=2).float(), 4)[:, None] > 0
+        return super().weigh_tokens(batch, levels) * torch.where(has_object & (levels < MAX_WEIGHTED_NOISE), self._object_weight, 1.0)
 
     def finish(self) -> None:
         component = str(self.recipe.start_from)

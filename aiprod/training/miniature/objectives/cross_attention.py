@@ -23,7 +23,8 @@ from aiprod_components.models.checkpoint import load_model
 from aiprod_components.values import VideoShape
 
 VIDEO = VideoShape(33, 64, 64, FRAME_RATE)  # the shape of the clips that the backbone denoises
-NUM_CLIPS, NUM_QUERIES = 8, 64  # attention queries are recorded from NUM_CLIPS clips, and each comparison samples NUM_QUERIES queries
+NUM_CLIPS = 8  # attention queries are recorded from this many clips
+NUM_QUERIES = 64  # each comparison samples this many of the recorded queries
 
 
 class CrossAttentionProbe:
@@ -41,12 +42,12 @@ class CrossAttentionProbe:
         self,
         embeds: Float[Tensor, "B S E"],
         mask: Bool[Tensor, "B S"],
-        known: Float[Tensor, "B R E"],
-        known_mask: Bool[Tensor, "B R"],
+        target: Float[Tensor, "B R E"],
+        target_mask: Bool[Tensor, "B R"],
         *,
         rng: random.Random,
     ) -> Float[Tensor, ""]:
-        """Return the mean squared difference between a random layer's outputs for `embeds` and for the target embeddings `known`.
+        """Return the mean squared difference between a random layer's outputs for `embeds` and for the target embeddings `target`.
 
         The result is divided by the variance of the target outputs over the batch, so about 1 means unrelated
         captions.
@@ -54,9 +55,9 @@ class CrossAttentionProbe:
         layer, recorded = rng.choice(list(zip(self._layers, self._queries, strict=True)))
         queries = recorded[rng.sample(range(len(recorded)), NUM_QUERIES)].expand(len(embeds), -1, -1)
         with torch.no_grad():
-            wanted = layer(queries, self._backbone.text(known), known_mask)
-        spread = (wanted - wanted.mean(dim=0)).square().mean()
-        return (layer(queries, self._backbone.text(embeds), mask) - wanted).square().mean() / spread.clamp(min=1e-6)
+            target_output = layer(queries, self._backbone.text(target), target_mask)
+        variance = (target_output - target_output.mean(dim=0)).square().mean()
+        return (layer(queries, self._backbone.text(embeds), mask) - target_output).square().mean() / variance.clamp(min=1e-6)
 
     @torch.no_grad()
     def read(self, embeds: Float[Tensor, "B S E"], mask: Bool[Tensor, "B S"], *, queries: int) -> Float[Tensor, "B L A"]:

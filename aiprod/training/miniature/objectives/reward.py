@@ -67,12 +67,17 @@ class RewardObjective(Objective[RewardRecipe, RewardHead]):
 
     def loss(self, step: int) -> dict[str, Tensor]:
         x, cover, faults = self._batch(step)
-        seen = self.model(x)
-        errors = F.smooth_l1_loss(seen.faults.float(), ((faults + MIN_DEFECT) / USUAL_DEFECT).log(), reduction="none", beta=0.3)
-        outline = errors[:, 0].mean()
-        others = errors[:, 1:].mean()
-        covered = F.mse_loss(seen.cover.float(), cover)
-        return {"loss": outline + 2 * others + COVER_WEIGHT * covered, "outline": outline, "others": others, "cover": covered}
+        predicted = self.model(x)
+        errors = F.smooth_l1_loss(predicted.faults.float(), ((faults + MIN_DEFECT) / USUAL_DEFECT).log(), reduction="none", beta=0.3)
+        outline_loss = errors[:, 0].mean()
+        others_loss = errors[:, 1:].mean()
+        cover_loss = F.mse_loss(predicted.cover.float(), cover)
+        return {
+            "loss": outline_loss + 2 * others_loss + COVER_WEIGHT * cover_loss,
+            "outline": outline_loss,
+            "others": others_loss,
+            "cover": cover_loss,
+        }
 
     def _batch(self, step: int) -> tuple[Tensor, Tensor, Tensor]:
         """Return crops that hold a whole object, and their labels. Crops are mirrored and recoloured, which changes no label."""

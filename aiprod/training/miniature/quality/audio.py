@@ -35,8 +35,8 @@ def audio_reconstruction(examiner: Examiner, *, count: int) -> Figures:
     scenes = held_out_scenes(count, mix=SceneMix(motions=AUDIBLE_MOTIONS))
     spectrograms = vae.spectrogram(render_waveforms(scenes, seconds=SECONDS, rate=vae.config.sample_rate))
     with torch.inference_mode():
-        again = vae.decode(vae.encode(spectrograms))
-    similarity = cast(Tensor, structural_similarity_index_measure(again, spectrograms, data_range=-math.log(SILENCE)))
+        decoded = vae.decode(vae.encode(spectrograms))
+    similarity = cast(Tensor, structural_similarity_index_measure(decoded, spectrograms, data_range=-math.log(SILENCE)))
     return {"clips": count, "mel_ssim": round(float(similarity), 4)}
 
 
@@ -69,12 +69,13 @@ def find_bounce_times(video: Video) -> list[float]:
     reading = read_clip(decode_video(video.data), frame_rate=FRAME_RATE)
     if not reading.things:
         return []
-    down = reading.things[0].track[:, 1]
-    return [time / FRAME_RATE for frame in range(2, len(down) - 2) if (time := _bounce_near(down, frame)) is not None]
+    ys = reading.things[0].track[:, 1]
+    bounces = (_bounce_near(ys, frame) for frame in range(2, len(ys) - 2))  # in fractional frames
+    return [bounce / FRAME_RATE for bounce in bounces if bounce is not None]
 
 
-def _bounce_near(down: Float[Tensor, " T"], frame: int) -> float | None:
-    near = down[frame - 2 : frame + 3]
+def _bounce_near(ys: Float[Tensor, " T"], frame: int) -> float | None:
+    near = ys[frame - 2 : frame + 3]
     if not near.isfinite().all() or near.argmax() != 2 or near[2] - near[[0, 4]].max() < 1:
         return None
     falling, rising = near[1] - near[0], near[4] - near[3]

@@ -25,16 +25,16 @@ PIPELINES = ("ti2vid_two_stages", "distilled")
 def measure_cameras(examiner: Examiner, *, count: int) -> tuple[Figures, list[JudgedVideo]]:
     """Make `count` videos with each pipeline, cycling through the camera moves. Return each pipeline's metrics, and all videos."""
     figures = Figures()
-    shown = list[JudgedVideo]()
+    all_samples = list[JudgedVideo]()
     for pipeline in PIPELINES:
-        clips, samples = list[Figures](), list[JudgedVideo]()
+        clip_metrics, samples = list[Figures](), list[JudgedVideo]()
         for index, scene in enumerate(held_out_scenes(count, mix=SceneMix(patterns=1.0))):
             camera = list(CAMERAS)[(index + 1) % len(CAMERAS)]
             samples.append(examiner.ask(scene, index, pipeline=pipeline, camera=camera.replace(" ", "_")))
-            clips.append({"camera_right": background_shows_move(samples[-1], camera), "clean": samples[-1].refused is None})
-        figures[pipeline] = average(clips) | {"attributes_legible": summarize(samples)["attributes_legible"]}
-        shown += samples
-    return figures, shown
+            clip_metrics.append({"camera_right": background_shows_move(samples[-1], camera), "clean": samples[-1].refused is None})
+        figures[pipeline] = average(clip_metrics) | {"attributes_legible": summarize(samples)["attributes_legible"]}
+        all_samples += samples
+    return figures, all_samples
 
 
 def measure_patterns(examiner: Examiner, *, count: int) -> tuple[Figures, list[JudgedVideo]]:
@@ -45,5 +45,5 @@ def measure_patterns(examiner: Examiner, *, count: int) -> tuple[Figures, list[J
 
 def background_shows_move(sample: JudgedVideo, camera: str) -> bool:
     """Return whether the background has a pattern that moves as it would under `camera`. Stripes may fit two camera moves."""
-    ground = read_background(downscale_frames(sample.frames), t=torch.arange(len(sample.frames)) / FRAME_RATE)
-    return ground.defect is None and ground.pattern != "plain" and camera in dict(ground.cameras)
+    background = read_background(downscale_frames(sample.frames), t=torch.arange(len(sample.frames)) / FRAME_RATE)
+    return background.defect is None and background.pattern != "plain" and camera in dict(background.cameras)

@@ -54,24 +54,25 @@ ROWS = {
 }
 # Tolerances. Distances are in pixels of a frame 64 pixels high.
 MAX_PATH_DISTANCE = 2.0  # an object follows its path if its mean distance is at most this
-MAX_POSE_DISTANCE, MAX_POSE_ANGLE = 1.0, math.radians(10)  # a pose is right within this distance, and this angle
+MAX_POSE_DISTANCE = 1.0  # max error of a correct pose's position
+MAX_POSE_ANGLE = math.radians(10)  # max error of a correct pose's angle
 
 
 def measure_paths(examiner: Examiner, *, count: int) -> Figures:
     """Measure how far objects stray from a given path with the controls `flow` and `tracks`, and with none."""
-    missed = defaultdict[str, list[float]](list)
+    distances = defaultdict[str, list[float]](list)
     for index, prompted, truth in _contradicting_scenes(count, STRAIGHT_MOTION_MIX):
-        first = {"image": {"picture": InputImage(encode_png(truth.frames[0, 0]))}}
+        first_frame = {"image": {"picture": InputImage(encode_png(truth.frames[0, 0]))}}
         videos = {
             "control `flow`": examiner.ask(prompted, index, control="flow", **_reference_fields(examiner, "flow", truth)).frames,
-            "control `tracks`, with the true first frame": examiner.ask(prompted, index, tracks=[track_of(truth)], **first).frames,
+            "control `tracks`, with the true first frame": examiner.ask(prompted, index, tracks=[track_of(truth)], **first_frame).frames,
             "none": examiner.ask(prompted, index, pipeline="distilled").frames,
         }
-        for way, frames in videos.items():
-            missed[way].append(distance_from_path(frames, truth))
+        for setup, frames in videos.items():
+            distances[setup].append(distance_from_path(frames, truth))
     return {
-        way: average([{"near": each <= MAX_PATH_DISTANCE, "distance": each} for each in found], distance=median)
-        for way, found in missed.items()
+        setup: average([{"near": each <= MAX_PATH_DISTANCE, "distance": each} for each in found], distance=median)
+        for setup, found in distances.items()
     }
 
 

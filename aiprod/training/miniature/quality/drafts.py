@@ -1,4 +1,4 @@
-"""Measure what `measure_best_of` gains and costs with the miniature. It samples several drafts (stage 1 videos) and refines the best.
+"""Measure what `best_of` gains and costs with the miniature. It samples several drafts (stage 1 videos) and refines the best.
 
 All measures here read the same videos, which are made once.
 """
@@ -35,7 +35,8 @@ from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import fill
 from aiprod_components.tensors import Frames, Latents
 
-DRAFTS, STEPS = 4, 8  # the value of `measure_best_of` that is measured, and the sampler steps per draft
+DRAFTS = 4  # the value of `best_of` that is measured
+STEPS = 8  # sampler steps per draft
 
 
 @dataclass(frozen=True)

@@ -29,11 +29,14 @@ from aiprod_components.models.aiprod_v2.text_encoder import TextEncoder, make_to
 
 FILE = Path(__file__).with_suffix(".json")
 STATED_ATTRIBUTES = ("shape", "colour", "size", "motion", "speed", "background")  # the attributes that each prompt states
-PHRASINGS, MAX_JUDGED = 24, 3  # per example and language: phrasings that are written, and how many of the best get a video
-# Thresholds on a phrasing's score from `IdeaFinder.misread`, which is 0 if the denoiser reads it as meant, and about
-# 1 if as another scene. Above MAX_SCORE a phrasing is dropped: near 0.5 the seed decides which scene appears, so
-# one good video says little about the next.
-GOOD_SCORE, MAX_SCORE = 0.2, 0.35
+PHRASINGS = 24  # number of phrasings that are written for each example and language
+MAX_JUDGED = 3  # a video is generated for at most this many of the best phrasings
+# `IdeaFinder.misread` scores a phrasing: 0 if the denoiser reads it as meant, and about 1 if it reads it as another scene.
+# Up to this score, one good video is enough to accept the phrasing.
+GOOD_SCORE = 0.2
+# A phrasing with a higher score is dropped. Near 0.5 the seed decides which scene appears, so one good video says little
+# about the next.
+MAX_SCORE = 0.35
 PLAINEST_BONUS = 0.05  # subtracted from the score of the plainest phrasing, so that it wins close cases
 SEEDS = range(3)  # a phrasing must pass with all these seeds; the first suffices if its score is at most GOOD_SCORE
 MIN_IDEAS = 3  # min number of prompts per language

@@ -46,7 +46,7 @@ FLOW_MIXES = {
 
 def measure_keyframes(examiner: Examiner, *, count: int) -> tuple[Figures, list[JudgedVideo]]:
     """Generate videos from three true frames and the caption. Measure their PSNR at and between those frames, and their smoothness."""
-    clips, samples = list[Figures](), list[JudgedVideo]()
+    clip_metrics, samples = list[Figures](), list[JudgedVideo]()
     for index, scene in enumerate(held_out_scenes(count)):
         truth = render_clips([scene], num_frames=NUM_FRAMES, size=SIZE)[0]
         given = [{"picture": InputImage(encode_png(truth[frame])), "frame": frame} for frame in KEYFRAMES]
@@ -54,7 +54,7 @@ def measure_keyframes(examiner: Examiner, *, count: int) -> tuple[Figures, list[
         samples.append(sample)
         frame_psnrs = [frames_psnr(sample.frames[frame : frame + 1], truth[frame : frame + 1]) for frame in range(NUM_FRAMES)]
         at_keyframes = [frame_psnrs[frame] for frame in KEYFRAMES[1:]]
-        clips.append(
+        clip_metrics.append(
             {
                 "psnr_of_first": frame_psnrs[0],
                 "psnr_at_keyframes": fmean(at_keyframes),
@@ -64,7 +64,7 @@ def measure_keyframes(examiner: Examiner, *, count: int) -> tuple[Figures, list[
                 "largest_step": max(_frame_differences(sample.frames)) / max(*_frame_differences(truth), 1e-3),
             }
         )
-    return average(clips, lowest_at_a_keyframe=min, largest_step=median_high), samples
+    return average(clip_metrics, lowest_at_a_keyframe=min, largest_step=median_high), samples
 
 
 def measure_canny(examiner: Examiner, *, count: int) -> tuple[Figures, list[JudgedVideo]]:

@@ -92,7 +92,8 @@ def contact_sheet(sample: JudgedVideo) -> Image.Image:
     sheet = Image.new("RGB", (row.width, row.height + 30), "white")
     sheet.paste(row, (0, 30))
     missed = [slot for slot, right in sample.right.items() if not right]
-    verdict = f"judge: {sample.refused or ('missed ' + ', '.join(missed) if missed else 'all right')}"
+    mistakes = "missed " + ", ".join(missed) if missed else "all right"
+    verdict = f"judge: {sample.refused or mistakes}"
     ImageDraw.Draw(sheet).text((4, 2), f"{sample.caption.text}\n{verdict}", fill="black")
     return sheet
 

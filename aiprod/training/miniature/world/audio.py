@@ -12,10 +12,12 @@ from torch import Tensor
 
 from aiprod.training.miniature.world.scenes import BOUNCE_PERIOD, HEADINGS, MOTIONS, Scene
 
-CLICK_PITCH, CLICK_DECAY, CLICK_LEVEL = 2400.0, 0.008, 0.6  # pitch in Hz, decay time in seconds, peak amplitude
-# The tone of a moving object.
-# Hz at the frame's bottom, octaves from there to its top, peak amplitude.
-TONE_PITCH, TONE_OCTAVES, TONE_LEVEL = 220.0, 2.0, 0.15
+CLICK_PITCH = 2400.0  # Hz
+CLICK_DECAY = 0.008  # decay time in seconds
+CLICK_LEVEL = 0.6  # peak amplitude
+TONE_PITCH = 220.0  # pitch in Hz of an object that moves at the frame's bottom
+TONE_OCTAVES = 2.0  # the pitch rises by this many octaves up to the frame's top
+TONE_LEVEL = 0.15  # peak amplitude
 FADE_SECONDS = 0.02  # seconds in which tones fade in, since an abrupt start would click
 AMBIENCE_LEVEL = 0.03  # amplitude of the background's hum
 # For each pattern: the hum's pitch in Hz, and how often per second its volume swells.

@@ -25,8 +25,10 @@ from aiprod.training.miniature.world.grammar import (
 
 # The slots that a caption may omit: all but the shapes and the relation. The second object's slots end in SECOND_SUFFIX.
 DROPPABLE = frozenset(slot for slot in SLOTS if slot.removesuffix(SECOND_SUFFIX) not in ("shape", "relation"))
-# Probabilities that a caption mentions a static camera, begins with a capital, ends with a full stop, or is all lower case.
-STATIC_CAMERA_PROBABILITY, CAPITAL_PROBABILITY, FULL_STOP_PROBABILITY, LOWER_CASE_PROBABILITY = 0.1, 0.4, 0.3, 0.08
+STATIC_CAMERA_PROBABILITY = 0.1  # that a caption mentions a static camera
+CAPITAL_PROBABILITY = 0.4  # that it begins with a capital
+FULL_STOP_PROBABILITY = 0.3  # that it ends with a full stop
+LOWER_CASE_PROBABILITY = 0.08  # that it is all lower case
 
 
 @dataclass(frozen=True)
@@ -52,42 +54,42 @@ def write_caption(
     training ("seen") and those kept for evaluation ("held_out").
     """
     lexicon = load_lexicon(language)
-    facts = _slot_values(scene)
-    stated = _draw_slots(facts, drop=drop, rng=rng) if slots is None else slots
-    facts = {slot: value for slot, value in facts.items() if slot in stated}
+    values = _slot_values(scene)
+    stated = _draw_slots(values, drop=drop, rng=rng) if slots is None else slots
+    values = {slot: value for slot, value in values.items() if slot in stated}
     # Each object's noun, by the suffix of its slots: "" for the first object, and SECOND_SUFFIX for the second.
-    nouns = {"": _noun(lexicon, facts["shape"], rng)}
-    if "relation" in facts:
-        nouns[SECOND_SUFFIX] = _noun(lexicon, facts["shape_2"], rng)
-    phrasing = rng.choice(lexicon.phrasings["two" if "relation" in facts else "one", phrasings])
-    phrase = _Writer(lexicon, facts, nouns, rng).write(phrasing, "base", "")
+    nouns = {"": _noun(lexicon, values["shape"], rng)}
+    if "relation" in values:
+        nouns[SECOND_SUFFIX] = _noun(lexicon, values["shape_2"], rng)
+    phrasing = rng.choice(lexicon.phrasings["two" if "relation" in values else "one", phrasings])
+    phrase = _Writer(lexicon, values, nouns, rng).write(phrasing, "base", "")
     assert phrase is not None, "the checks of the lexicon exclude this"
-    return Caption(_vary_typing(phrase.text, lexicon, rng), {slot: facts[slot] for slot in SLOTS if slot in phrase.slots})
+    return Caption(_vary_typing(phrase.text, lexicon, rng), {slot: values[slot] for slot in SLOTS if slot in phrase.slots})
 
 
-def _draw_slots(facts: Mapping[str, str], *, drop: float, rng: random.Random) -> set[str]:
+def _draw_slots(values: Mapping[str, str], *, drop: float, rng: random.Random) -> set[str]:
     """Choose what a caption states. Few captions mention a static camera."""
-    unsaid = {"camera"} if facts["camera"] == "static" and rng.random() >= STATIC_CAMERA_PROBABILITY else set[str]()
-    return {slot for slot in facts if slot not in unsaid and (slot not in DROPPABLE or rng.random() >= drop)}
+    omitted = {"camera"} if values["camera"] == "static" and rng.random() >= STATIC_CAMERA_PROBABILITY else set[str]()
+    return {slot for slot in values if slot not in omitted and (slot not in DROPPABLE or rng.random() >= drop)}
 
 
 def _slot_values(scene: world.Scene) -> dict[str, str]:
     """Return the value of every slot. The first object is the one that the relation is about."""
-    facts = {"background": scene.background}
+    values = {"background": scene.background}
     if scene.pattern != "plain":
-        facts["pattern"] = scene.pattern
-    facts["camera"] = scene.camera
+        values["pattern"] = scene.pattern
+    values["camera"] = scene.camera
     things = scene.things
     if scene.relation is not None:
-        facts["relation"] = scene.relation
+        values["relation"] = scene.relation
         # The nearer thing is last in the scene, but a caption names it first: "X in front of Y".
         things = things[::-1] if scene.relation == "in front of" else things
     elif things[0].motion != "stays still":
-        facts["speed"] = things[0].speed
+        values["speed"] = things[0].speed
     for suffix, thing in zip(("", SECOND_SUFFIX), things, strict=False):
-        facts |= {f"shape{suffix}": thing.shape, f"colour{suffix}": thing.colour}
-        facts |= {f"size{suffix}": thing.size, f"motion{suffix}": thing.motion}
-    return facts
+        values |= {f"shape{suffix}": thing.shape, f"colour{suffix}": thing.colour}
+        values |= {f"size{suffix}": thing.size, f"motion{suffix}": thing.motion}
+    return values
 
 
 @dataclass(frozen=True)

@@ -41,8 +41,8 @@ class _Motion:
 
     def at(self, positions: Positions) -> Positions:
         """Return the motion (x, y) at each position, in pixels per frame."""
-        near = positions - self.centre
-        return self.shift + near @ self.affine + (near @ self.frequencies + 1).sin() @ self.amplitudes
+        offsets = positions - self.centre
+        return self.shift + offsets @ self.affine + (offsets @ self.frequencies + 1).sin() @ self.amplitudes
 
 
 class LayeredWorld:
@@ -58,11 +58,11 @@ class LayeredWorld:
 
     def render(self, rng: Random, *, num_frames: int, size: int) -> LayeredClip:
         """Render a background and up to `MAX_FOREGROUND_LAYERS` layers in front of it, `size` pixels square."""
-        along = torch.arange(size) - (size - 1) / 2
-        pixels = torch.stack(torch.meshgrid(along, along, indexing="xy"), dim=-1)
+        coordinates = torch.arange(size) - (size - 1) / 2
+        pixels = torch.stack(torch.meshgrid(coordinates, coordinates, indexing="xy"), dim=-1)
         frames = torch.zeros(num_frames, 3, size, size)
         flow = torch.zeros(num_frames - 1, 2, size, size)
-        light = _log_uniform(rng, 0.6, 1.2)
+        brightness = _log_uniform(rng, 0.6, 1.2)
         for layer in range(1 + rng.randint(0, MAX_FOREGROUND_LAYERS)):
             is_still = layer == 0 and rng.random() < STILL_BACKGROUND_FRACTION
             motion = _draw_motion(rng, size=size, top_speed=0 if is_still else self._top_speed)
@@ -74,7 +74,7 @@ class LayeredWorld:
             cover = torch.ones(num_frames, 1, 1, 1)
             if layer > 0:
                 cover = _sample(rng.choice(self._silhouettes), near, rng, zoom=_log_uniform(rng, 0.35, 1.5), is_endless=False)
-            frames = torch.lerp(frames, light * _coloured(texture, rng), cover)
+            frames = torch.lerp(frames, brightness * _coloured(texture, rng), cover)
             flow = torch.where(cover[:-1] > 0.5, rearrange(motion.at(pixels), "h w xy -> xy h w"), flow)
         flicker = 1 + _normal(rng, num_frames, 1) * 0.04 * rng.random() ** 3
         return LayeredClip(rearrange(frames * flicker[..., None, None], "t c h w -> c t h w").clamp(0, 1), flow)

@@ -35,11 +35,11 @@ def _draw_shape(draw: ImageDraw.ImageDraw, rng: Random, *, x: float, y: float, r
     """Draw an ellipse, a polygon or a bar."""
     kind = rng.random()
     if kind < 0.35:
-        flat = radius * rng.uniform(0.4, 1)
-        draw.ellipse((x - radius, y - flat, x + radius, y + flat), fill=fill)
+        half_height = radius * rng.uniform(0.4, 1)
+        draw.ellipse((x - radius, y - half_height, x + radius, y + half_height), fill=fill)
     elif kind < 0.8:
         corners = [(rng.uniform(0.5, 1.2) * radius, angle) for angle in sorted(rng.uniform(0, math.tau) for _ in range(rng.randint(3, 8)))]
-        draw.polygon([(x + far * math.cos(angle), y + far * math.sin(angle)) for far, angle in corners], fill=fill)
+        draw.polygon([(x + distance * math.cos(angle), y + distance * math.sin(angle)) for distance, angle in corners], fill=fill)
     else:
         angle = rng.uniform(0, math.tau)
         right = 2 * radius * math.cos(angle)

@@ -104,8 +104,8 @@ def test_a_size_that_cannot_fit_is_refused_with_one_that_does():
         (("card=4090", "time=36"), 'such as 36h or "6 weeks", got'),
         (("card=4090", "time=0h"), "such as 36h"),
         (("card=4090", "time=2h"), "needs at least .* encode the clips; give more time"),
-        (("card=12GB", "time=36h"), "time needs the speed of a card"),
-        (("device=cpu", "time=36h"), "time needs the speed of a card"),
+        (("card=12GB", "time=36h"), "time needs the speed of a GPU"),
+        (("device=cpu", "time=36h"), "time needs the speed of a GPU"),
         (("hours=0",), "hours"),
     ],
 )

@@ -46,7 +46,7 @@ def trained(clips: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The LoRA of a run that nothing disturbed."""
     run = planned(clips, tmp_path_factory.mktemp("whole"))
     file = train_run(run, watcher=Quiet())
-    register_loras(run.recipe, run.family, folder=run.folder, takes_name=True)  # from the run of an earlier test
+    register_loras(run.recipe, run.family, folder=run.folder, take_over_name=True)  # from the run of an earlier test
     return file
 
 

@@ -224,6 +224,6 @@ def test_where_audio_is_trained_each_clip_without_it_is_named_and_used(tmp_path:
     assert report["used"] == 4
     assert {clip["video"]: clip["notes"][-1] for clip in report["clips"] if not clip["with_sound"]} == {
         "late.mp4": "is silent; its video is trained alone",
-        "trackless.mp4": "is silent: it has no sound track; its video is trained alone",
+        "trackless.mp4": "is silent: it has no audio track; its video is trained alone",
         "foreign.mov": f"has no audio in {CODEC_NAMES}; save it with AAC; its video is trained alone",
     }

@@ -69,7 +69,7 @@ def test_loud_surround_audio_is_not_clipped(tmp_path: Path) -> None:
 def test_a_film_whose_audio_cannot_be_decoded_is_divided_with_a_warning(tmp_path: Path) -> None:
     film = write(tmp_path / "film.mov", moving(32), caption=None, audio_codec="adpcm_ima_qt")
     result = CliRunner().invoke(app, ["data", "split", str(film), "-o", str(tmp_path / "clips"), "--longest", "1"])
-    assert "its sound is left out where it cannot be read: its codec is not read" in result.stderr
+    assert "its audio is left out where it cannot be read: its codec is not read" in result.stderr
     assert len(list((tmp_path / "clips").glob("*.mp4"))) == 2
 
 

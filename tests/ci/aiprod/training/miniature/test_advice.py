@@ -150,7 +150,7 @@ def test_captions_of_every_language_are_read_for_their_things_and_patterns():
         ({"prompt": "a red ball, dolly left"}, "Make the background striped"),
         ({"loras": [{"name": "camera_jib_up"}]}, "Make the background striped"),
         ({"prompt": "赤いボール", "camera": "dolly_in"}, "縞模様の"),
-        ({"camera": "dolly_in", "given": "plain"}, "Give a picture with a pattern"),
+        ({"camera": "dolly_in", "given": "plain"}, "Give an image with a pattern"),
         ({"camera": "dolly_in", "given": "dots"}, None),
         ({"prompt": "a red ball on a striped navy background", "camera": "dolly_left"}, None),
         ({"camera": "static"}, None),

@@ -34,8 +34,8 @@ def test_a_vae_decodes_a_sample_of_its_posterior_and_pays_its_kl_divergence(make
 def test_an_audio_vae_pays_for_moving_the_latents_of_known_audios_alone(tiny):
     moved = torch.tensor([100.0, 7.0]).view(2, 1, 1)
     objective = oracles.audio_vae(tiny, mean=moved, start_from="audio_vae", kept=0.1, kl_weight=0, new_rows=1)
-    objective.known.posterior = lambda spectrogram: (torch.ones(len(spectrogram), 1, 1), None)
-    objective.known.std.fill_(2.0)
+    objective.initial_vae.posterior = lambda spectrogram: (torch.ones(len(spectrogram), 1, 1), None)
+    objective.initial_vae.std.fill_(2.0)
     assert objective.loss(0)["loss"].item() == pytest.approx(0.1 * ((7 - 1) / 2) ** 2)
 
 

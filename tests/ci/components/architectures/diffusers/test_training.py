@@ -233,7 +233,7 @@ def test_still_images_are_trained_and_left_out_where_the_model_begins_with_one(k
     train_run(run, watcher=Quiet())
     assert run.has_ended and [clip.bucket.num_frames for clip in run.used] == [1, 1]
     assert {file.read_bytes()[4:8] for file in (tmp_path / "run/samples").rglob("*.mp4")} == {b"ftyp"}
-    with pytest.raises(AiprodError, match=r"is a picture.*twin for text"):
+    with pytest.raises(AiprodError, match=r"is an image.*text-to-video version"):
         planned(tmp_path / "photos", folder_of("wan-2.2-a14b-i2v"), tmp_path / "other", caption="a street")
 
 

@@ -123,7 +123,7 @@ def test_broken_audio_stops_the_run_by_the_name_of_the_clip(cached: Cached, tmp_
     run, examples, prompts = cached
     save_file({"latents": torch.full((1, 18, 128), math.nan)}, tmp_path / "broken")
     broken = replace(examples[0], audio=tmp_path / "broken")
-    with pytest.raises(AiprodError, match=r"sound of high\.mp4.*not finite"):
+    with pytest.raises(AiprodError, match=r"audio of high\.mp4.*not finite"):
         FlowLoss(run.recipe, run.family, cast(Any, None), [broken], prompts).errors(0)
 
 
@@ -150,8 +150,8 @@ def test_a_run_whose_recipe_does_not_name_audio_goes_on_without_it(plan: Planner
 @pytest.mark.parametrize(
     ("wishes", "said"),
     [
-        ({"clips": "clips/quiet", "sound": True}, "no clip has sound to train"),
-        ({"clips": "clips/quiet", "layers": "both"}, "no clip has sound to train"),
+        ({"clips": "clips/quiet", "sound": True}, "no clip has audio to train"),
+        ({"clips": "clips/quiet", "layers": "both"}, "no clip has audio to train"),
         ({"clips": "clips/quiet", "layers": "sound"}, "muted.mp4 has no sound"),
         ({"sound": False, "layers": "both"}, "learn nothing with sound=false; choose layers=video"),
     ],

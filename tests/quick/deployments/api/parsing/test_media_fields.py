@@ -64,7 +64,7 @@ def test_an_image_that_the_miniature_cannot_continue_has_a_warning() -> None:
     images = {colour: {"image_url": data_url(picture(colour=colour))} for colour in ("gray", "white")}
     assert asked(input_reference=images["gray"]).warnings == ()
     (warning,) = asked(input_reference=images["white"]).warnings
-    assert "cannot continue a picture" in warning
+    assert "cannot continue an image" in warning
     assert asked(keyframes=[{"frame": frame, **images[colour]} for frame, colour in ((0, "gray"), (32, "white"))]).warnings == (warning,)
 
 
