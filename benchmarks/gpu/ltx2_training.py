@@ -52,8 +52,8 @@ def main(arguments: list[str] | None = None) -> int:
         sys.stderr.write("no CUDA device; run this on a GPU with 24 GB or more, or with --tiny as a trial\n")
         return 2
     device = torch.device("cpu" if options.tiny else "cuda")
-    wishes = {"data": "random", "layers": "both", "device": device.type, "memory": options.memory, "steps": options.steps + UNTIMED}
-    recipe = make_recipe(wishes | ({"size": asdict(TINY_VIDEO)} if options.tiny else {}), ltx2_without_weights("2.3", "dev"))
+    user_settings = {"data": "random", "layers": "both", "device": device.type, "memory": options.memory, "steps": options.steps + UNTIMED}
+    recipe = make_recipe(user_settings | ({"size": asdict(TINY_VIDEO)} if options.tiny else {}), ltx2_without_weights("2.3", "dev"))
     family, video = family_of(LTX2Options(), blank(MODEL_23 | (TINY if options.tiny else {}))), VideoShape(**recipe.size.model_dump())
     recipe, needs = fit_memory(recipe, family, [Clip(Row("random", Path()), bucket=video, with_audio=True)])
     draw_in_main_memory(family.network, device)

@@ -63,8 +63,8 @@ def main() -> None:
         rng = random.Random(seed)
         trained = pieces.cut(2000, rng, begin=0.0, end=0.8)
         unseen = pieces.cut(pixels.HELD_OUT_SPANS, rng, begin=0.8, end=1.0)
-        wishes = {"new_model": "tiny", "data": "", "output": "", "steps": options.steps, "seed": seed, "threads": 1}
-        recipe = apply_user_settings(default_fields("tiny", {}), wishes, chosen=())
+        user_settings = {"new_model": "tiny", "data": "", "output": "", "steps": options.steps, "seed": seed, "threads": 1}
+        recipe = apply_user_settings(default_fields("tiny", {}), user_settings, chosen=())
         source = CropSource(pieces, trained, unseen, recipe.sized.vae_crop, recipe.parts["vae"].rows, 0.3, windows_a_span=windows)
         with tempfile.TemporaryDirectory() as scratch, patch.object(pixels, "max_cached_spans", return_value=POOL):
             workspace = Workspace("aiprod", Path(scratch), Path(scratch))

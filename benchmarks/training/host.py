@@ -56,9 +56,9 @@ def _copies(clip: bytes, count: int, folder: Path) -> Path:
     return folder
 
 
-def _plan(clips: Path, **wishes: Any) -> ModelRun:
-    wishes |= COMMON | {"output": str(clips.parent / "model")}
-    return plan_model(clips, wishes, parts=PARTS, folder=clips.parent / "run", watcher=TerminalWatcher(), fit=fit_recipe)
+def _plan(clips: Path, **user_settings: Any) -> ModelRun:
+    user_settings |= COMMON | {"output": str(clips.parent / "model")}
+    return plan_model(clips, user_settings, parts=PARTS, folder=clips.parent / "run", watcher=TerminalWatcher(), fit=fit_recipe)
 
 
 def _needs(run: ModelRun) -> RunNeeds:

@@ -91,7 +91,7 @@ def check(
     else:
         show_clips(checked)
     err.say(f"{len(rows)} given: {used} used, {len(checked) - used} left out")
-    if any(clip.film is not None and not clip.row.caption for clip in checked):
+    if any(clip.info is not None and not clip.row.caption for clip in checked):
         command = shlex.join(["aiprod", "data", "caption", str(clips), *(["--encoding", encoding] if encoding else [])])
         warn(f"training needs a caption for each clip: run `{command}`, or train with --caption")
     if (image := make_sheet(checked)) is not None:
@@ -298,13 +298,13 @@ def show_clips(clips: "list[Clip]") -> None:
 
 def _trained_as(clip: "Clip") -> tuple[str, str, str, str]:
     bucket = clip.bucket
-    film = clip.film
-    if bucket is None or film is None:
+    info = clip.info
+    if bucket is None or info is None:
         return "left out", "", "", ""
     size = f"{bucket.width}x{bucket.height}"
-    if film.num_frames == 1:
+    if info.num_frames == 1:
         return size, "1", "", ""
-    return size, str(bucket.num_frames), f"{bucket.frame_rate:g}", f"0 to {min(clip.seconds, film.seconds):.2f} of {film.seconds:.2f}"
+    return size, str(bucket.num_frames), f"{bucket.frame_rate:g}", f"0 to {min(clip.seconds, info.seconds):.2f} of {info.seconds:.2f}"
 
 
 def describe_clip(clip: "Clip") -> dict[str, Any]:
@@ -318,5 +318,5 @@ def describe_clip(clip: "Clip") -> dict[str, Any]:
         "with_sound": clip.with_audio,
         "reason": clip.reason or None,
         "notes": list(clip.notes),
-        "source": None if clip.film is None else asdict(clip.film),
+        "source": None if clip.info is None else asdict(clip.info),
     }

@@ -119,7 +119,7 @@ def _show_model_plan(run: "ModelRun", *, workers: int, is_here: bool) -> dict[st
     terms = count_terms(caption for span in footage.trained for caption in span.captions)
     rounds = run.rounds
     ended = [part for part in recipe.trained_parts if part not in rounds]
-    going_on = [part for part in run.left if rounds[part].number > 1]
+    going_on = [part for part in run.parts_to_train if rounds[part].number > 1]
     facts = [
         ("model", _title(recipe)),
         ("clips", f"{trained} trained, of {format_duration(footage.seconds)} in all; {held_out} held out"),
@@ -131,12 +131,12 @@ def _show_model_plan(run: "ModelRun", *, workers: int, is_here: bool) -> dict[st
         *([("ended", ", ".join(ended))] if ended else []),
         *([("go on", ", ".join(going_on))] if going_on else []),
         *([("begin anew", f"{', '.join(run.outdated)}; what was trained is set aside")] if run.outdated else []),
-        *([] if run.left else [("steps", "none are left")]),
+        *([] if run.parts_to_train else [("steps", "none are left")]),
         ("folder", str(run.folder)),
     ]
     steps = {part: recipe.parts[part].model_copy(update={"steps": rounds[part].steps}) for part in going_on}
     timed = recipe.model_copy(update={"parts": recipe.parts | steps})
-    plan = _print_plan(facts, timed, footage, parts=run.left, workers=workers, folder=run.folder if is_here else None)
+    plan = _print_plan(facts, timed, footage, parts=run.parts_to_train, workers=workers, folder=run.folder if is_here else None)
     return plan | {"recipe": recipe.model_dump(mode="json")}
 
 

@@ -87,14 +87,14 @@ def choose_bucket(info: VideoFileInfo, buckets: Iterable[VideoShape]) -> VideoSh
     return min(large_enough, key=rank)
 
 
-def count_frames_at_rate(film: VideoFileInfo, frame_rate: float) -> int:
+def count_frames_at_rate(info: VideoFileInfo, frame_rate: float) -> int:
     """Return how many frames a clip covers at this rate; one frame period may be missing."""
-    return int(film.seconds * exact_rate(frame_rate) + 1e-6) + 1
+    return int(info.seconds * exact_rate(frame_rate) + 1e-6) + 1
 
 
-def upscaling_factor(film: VideoFileInfo, bucket: VideoShape) -> float:
+def upscaling_factor(info: VideoFileInfo, bucket: VideoShape) -> float:
     """Return by how much a clip is enlarged to cover a bucket; below 1 it shrinks."""
-    return max(bucket.width / film.width, bucket.height / film.height)
+    return max(bucket.width / info.width, bucket.height / info.height)
 
 
 def _round_to_multiple(side: float, of: int) -> int:

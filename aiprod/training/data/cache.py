@@ -73,7 +73,7 @@ class Example:
     latents: Path
     reference: Path | None = None  # latents of the reference, which is the input video of an in-context LoRA
     mask: Path | None = None  # the loss weight of each latent
-    follows: Path | None = None  # the video file that the reference was made from
+    reference_video: Path | None = None  # the video file that the reference was made from
     audio: Path | None = None  # normalized audio tokens, if audio is trained
     source: Path | None = None  # the clip's video file
     other_captions: tuple[str, ...] = ()

@@ -42,7 +42,7 @@ class Clip:
 
     row: Row
     digest: str = ""  # hash of the video file's content
-    film: VideoFileInfo | None = None  # the file's properties: size, duration, frame rate
+    info: VideoFileInfo | None = None  # the file's properties: size, duration, frame rate
     bucket: VideoShape | None = None  # the size, length and frame rate of training; None if the clip is left out
     reason: str = ""  # why the clip is left out
     notes: tuple[str, ...] = ()  # what is unusual about a clip that is used
@@ -116,13 +116,13 @@ def _check(row: Row, seen: Inspections, buckets: Sequence[VideoShape], *, needs_
         return Clip(row, reason=row.error)
     if isinstance(inspection := seen[row.video], InvalidMediaError):
         return Clip(row, reason=_for_a_person(inspection))
-    clip = Clip(row, inspection.digest, inspection.film)
+    clip = Clip(row, inspection.digest, inspection.info)
     if not row.caption:
         return replace(clip, reason="; ".join(("has no caption", *row.notes, *_name_mask(row))))
-    if columns := columns_selecting_part(dict(row.part), inspection.film):
+    if columns := columns_selecting_part(dict(row.part), inspection.info):
         way_out = "save that part as a file of its own, or remove the column if the file is that part already"
         return replace(clip, reason=f"means a part of its file by the column {', '.join(columns)}, and files are not cut; {way_out}")
-    bucket = choose_bucket(inspection.film, buckets)
+    bucket = choose_bucket(inspection.info, buckets)
     if isinstance(bucket, NoBucket):
         return replace(clip, reason=bucket.reason)
     if needs_reference and row.reference is None:
@@ -133,8 +133,8 @@ def _check(row: Row, seen: Inspections, buckets: Sequence[VideoShape], *, needs_
             continue
         if isinstance(other := seen[file], InvalidMediaError):
             return replace(clip, reason=f"its {kind} {printable_name(file)} {_for_a_person(other)}")
-        if other.film.num_frames > 1 and count_frames_at_rate(other.film, bucket.frame_rate) < bucket.num_frames:
-            return replace(clip, reason=f"has a {kind} that is too short: {other.film.seconds:.2f} s")
+        if other.info.num_frames > 1 and count_frames_at_rate(other.info, bucket.frame_rate) < bucket.num_frames:
+            return replace(clip, reason=f"has a {kind} that is too short: {other.info.seconds:.2f} s")
         digests[kind] = other.digest
     clip = replace(clip, bucket=bucket, companion_digests=digests, images=inspection.images)
     return replace(clip, notes=(*row.notes, *_name_mask(row), *_notes(inspection, clip)))
@@ -147,14 +147,14 @@ def _check_audio(clips: Sequence[Clip], *, inspection_cache: Path | None) -> lis
         """Return the marker file which says that an earlier check found the clip audible."""
         return None if inspection_cache is None else inspection_cache / f"{clip.digest}-{clip.seconds:.3f}.audible"
 
-    tracked = [clip for clip in clips if clip.bucket is not None and clip.film is not None and clip.film.has_sound]
+    tracked = [clip for clip in clips if clip.bucket is not None and clip.info is not None and clip.info.has_sound]
     unchecked = [(clip.row.video, clip.seconds) for clip in tracked if (mark := mark_of(clip)) is None or not mark.is_file()]
     peaks = dict(zip(unchecked, measure_peaks(unchecked), strict=True))
 
     def check(clip: Clip) -> Clip:
-        if clip.bucket is None or clip.film is None or clip.film.num_frames == 1:
+        if clip.bucket is None or clip.info is None or clip.info.num_frames == 1:
             return clip
-        if not clip.film.has_sound:
+        if not clip.info.has_sound:
             reason = "is silent: it has no audio track"
         elif isinstance(peak := peaks.get((clip.row.video, clip.seconds), 1.0), InvalidMediaError):
             reason = _for_a_person(peak)
@@ -175,31 +175,31 @@ def _name_mask(row: Row) -> list[str]:
 
 def _notes(inspection: Inspection, clip: Clip) -> Iterator[str]:
     """Say what people would not expect of the clip."""
-    film = inspection.film
+    info = inspection.info
     bucket = clip.bucket
     assert bucket is not None
     if inspection.is_blank:
         yield BLANK_NOTE
     if inspection.has_bars:
-        yield BARS_NOTE if film.num_frames == 1 else f"{BARS_NOTE}; `aiprod data split` crops them"
-    if film.is_animated:
+        yield BARS_NOTE if info.num_frames == 1 else f"{BARS_NOTE}; `aiprod data split` crops them"
+    if info.is_animated:
         yield f"{ANIMATED_NOTE}; save it as mp4"
-    if film.num_frames == 1:
+    if info.num_frames == 1:
         return
-    if film.is_interlaced:
+    if info.is_interlaced:
         yield f"{INTERLACED_NOTE}; `aiprod data split` deinterlaces it"
-    if film.misstated_seconds is not None:
-        yield f"its header states {film.misstated_seconds:.2f} s; its frames last {film.seconds:.2f} s, and they count"
-    if not film.has_even_rate:
+    if info.misstated_seconds is not None:
+        yield f"its header states {info.misstated_seconds:.2f} s; its frames last {info.seconds:.2f} s, and they count"
+    if not info.has_even_rate:
         yield f"its frames come at uneven times; {bucket.frame_rate:g} a second are taken"
-    elif abs(film.rate / bucket.frame_rate - 1) > FRAME_RATE_TOLERANCE:
-        yield f"has {film.rate:.3g} frames a second"
-    if film.is_turned:
+    elif abs(info.rate / bucket.frame_rate - 1) > FRAME_RATE_TOLERANCE:
+        yield f"has {info.rate:.3g} frames a second"
+    if info.is_turned:
         yield "turned upright"
-    if film.is_hdr:
+    if info.is_hdr:
         yield "HDR, converted to sRGB"
-    if upscaling_factor(film, bucket) > 1:
-        yield f"enlarged from {film.width}x{film.height}"
+    if upscaling_factor(info, bucket) > 1:
+        yield f"enlarged from {info.width}x{info.height}"
     if inside := [f"{at:.2f}" for at in inspection.cuts if at < clip.seconds]:
         yield f"{CUT_NOTE} at {', '.join(inside)} s; `aiprod data split` divides it there"
 

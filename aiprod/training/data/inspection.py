@@ -35,7 +35,7 @@ class Inspection:
     """Holds what decoding a file has found. `has_bars` and `is_blank` describe only the frames that may be trained on."""
 
     digest: str  # hash of the file's content
-    film: VideoFileInfo  # the file's properties: size, duration, frame rate
+    info: VideoFileInfo  # the file's properties: size, duration, frame rate
     cuts: tuple[float, ...] = ()  # times of the scene cuts, in seconds
     images: tuple[Pixels, ...] = ()  # thumbnails for the contact sheet, an overview image of all clips
     has_bars: bool = False  # black bars at the borders

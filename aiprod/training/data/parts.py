@@ -46,7 +46,7 @@ def columns_selecting_part(cells: Mapping[str, str], info: VideoFileInfo) -> lis
         # A range selects a part if it matches the file's duration in no possible unit, and starts inside the file in some unit.
         units = _units_of(names[0], cells[names[0]], length=ends - begins, info=info)
         ranges_in_seconds = [(begins * unit, ends * unit) for unit in units]
-        is_whole = any(_is_whole(*reading, film=info) for reading in ranges_in_seconds)
+        is_whole = any(_is_whole(*reading, info=info) for reading in ranges_in_seconds)
         if not is_whole and any(at < info.seconds for at, _ in ranges_in_seconds):
             columns += names
     return columns
@@ -71,16 +71,16 @@ def _units_of(column: str, cell: str, *, length: float, info: VideoFileInfo) -> 
             yield from [1e-3] if MIN_MILLISECONDS <= length < inf else []
 
 
-def _is_whole(start: float, end: float, *, film: VideoFileInfo) -> bool:
+def _is_whole(start: float, end: float, *, info: VideoFileInfo) -> bool:
     if start <= 0 and end == inf:
         return True
-    return isclose(end - start, film.seconds, rel_tol=TOLERANCE_FRACTION, abs_tol=TOLERANCE_SECONDS)
+    return isclose(end - start, info.seconds, rel_tol=TOLERANCE_FRACTION, abs_tol=TOLERANCE_SECONDS)
 
 
-def _is_partial_crop(numbers: list[float], film: VideoFileInfo) -> bool:
+def _is_partial_crop(numbers: list[float], info: VideoFileInfo) -> bool:
     """Return whether four numbers are a box of another size than the file's, in any of the usual orders."""
     if len(numbers) != 4 or not any(numbers):
         return False
     a, b, c, d = numbers
     sizes = ((b - a, d - c), (c - a, d - b), (c, d), (a, b))
-    return not any(abs(width - film.width) <= 2 and abs(height - film.height) <= 2 for width, height in sizes)  # encoders round sides
+    return not any(abs(width - info.width) <= 2 and abs(height - info.height) <= 2 for width, height in sizes)  # encoders round sides

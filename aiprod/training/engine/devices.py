@@ -40,11 +40,11 @@ def check_device(name: object, *, gpu_is_elsewhere: bool = False) -> None:
         raise InvalidRequestError(f"{error}; add device=cpu, or {other}", field="device")
 
 
-def machine_defaults(wishes: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a new recipe's `device`, `threads` and `precision`. `wishes` are the settings that the user gave.
+def machine_defaults(user_settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a new recipe's `device`, `threads` and `precision`.
 
     Raises InvalidRequestError if the requested device is unknown.
     """
-    device = wishes.get("device", "cuda" if torch.cuda.is_available() else "cpu")
+    device = user_settings.get("device", "cuda" if torch.cuda.is_available() else "cpu")
     check_device(device, gpu_is_elsewhere=True)
     return {"device": device, "threads": usable_cores(), "precision": str(fastest_dtype(device)).removeprefix("torch.")}

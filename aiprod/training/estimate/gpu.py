@@ -16,26 +16,26 @@ from aiprod_components.errors import InvalidRequestError
 
 @dataclass(frozen=True)
 class TargetDevice:
-    """Describes the device that a run is planned for. Its speed is unknown if both `sheet` and `measured` are None."""
+    """Describes the device that a run is planned for. Its speed is unknown if both `datasheet` and `benchmark_device` are None."""
 
     name: str
     memory_budget: float | None  # bytes that tensors may use; None means no limit
-    sheet: GPUKind | None = None  # the GPU's data sheet, from which its speed is taken
-    measured: str | None = None  # without a data sheet: the local device to benchmark, such as "cuda:0"
+    datasheet: GPUKind | None = None  # the GPU's data sheet, from which its speed is taken
+    benchmark_device: str | None = None  # without a data sheet: the local device to benchmark, such as "cuda:0"
     has_bfloat16: bool = True
     workers: int = 1  # training workers, each with one such device
 
     @property
     def is_timed(self) -> bool:
         """Whether the speed is reliable enough to choose the number of steps. A CPU's varies too much between measurements."""
-        return self.sheet is not None or self.measured not in (None, "cpu")
+        return self.datasheet is not None or self.benchmark_device not in (None, "cpu")
 
     def speed(self, precision: str) -> float:
         """Return the FLOP/s that training reaches on this device, or nan if that is unknown."""
-        if self.sheet is not None:
-            peak_tflops = self.sheet.tflops if precision == "bfloat16" else self.sheet.float32
+        if self.datasheet is not None:
+            peak_tflops = self.datasheet.tflops if precision == "bfloat16" else self.datasheet.float32
             return FLOPS_UTILIZATION * 1e12 * (peak_tflops or nan)
-        return nan if self.measured is None else measured_speed(self.measured, precision)
+        return nan if self.benchmark_device is None else measured_speed(self.benchmark_device, precision)
 
 
 def choose_target(recipe: ModelRecipe, *, workers: int = 1) -> TargetDevice:
@@ -54,19 +54,19 @@ def _device_of(recipe: ModelRecipe) -> TargetDevice:
         return TargetDevice(gpu.name, _memory_budget(recipe.memory or gpu.nominal_gb), sheet, has_bfloat16=gpu.has_bfloat16)
     kind = torch.device(recipe.device).type
     if kind == "cpu" and requested_budget is None:
-        return TargetDevice("this CPU", None, measured="cpu")
+        return TargetDevice("this CPU", None, benchmark_device="cpu")
     if kind not in ("cpu", "cuda"):
-        return TargetDevice(recipe.device, requested_budget, measured=recipe.device)
+        return TargetDevice(recipe.device, requested_budget, benchmark_device=recipe.device)
     if (free := free_memory(recipe.device)) is None:
         name = "a GPU of another machine" if requested_budget is None else f"a GPU of {recipe.memory:g} GB"
         return TargetDevice(name, requested_budget)
     name = torch.cuda.get_device_name(recipe.device)
     usable = free / ALLOCATOR_OVERHEAD  # `free` already excludes CUDA's own overhead
     memory_budget = usable if requested_budget is None else min(usable, requested_budget)
-    here = TargetDevice(name, memory_budget, measured=recipe.device, has_bfloat16=not lacks_bfloat16(recipe.device))
+    here = TargetDevice(name, memory_budget, benchmark_device=recipe.device, has_bfloat16=not lacks_bfloat16(recipe.device))
     with suppress(InvalidRequestError):
         if (gpu := find_gpu(name, also=OLDER_GPUS)).tflops:
-            return replace(here, sheet=gpu)
+            return replace(here, datasheet=gpu)
     return here
 
 

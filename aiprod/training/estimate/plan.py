@@ -1,7 +1,7 @@
 """Adapt a pretraining recipe to a GPU's memory and to a time budget.
 
 Memory decides `checkpointing`, `offloaded` and each part's micro-batch size (`at_once`). A time budget decides the resolution
-and the number of steps. Settings that the user gave (`wishes`) are never changed.
+and the number of steps. Settings that the user gave are never changed.
 
 A "part" is one network or training phase of the new model. The "phases" are the parts that train the denoiser.
 """
@@ -44,15 +44,15 @@ UNSCALED_PARTS = ("preview",)  # parts that never get more than their default st
 GPU_SETTINGS = {"card", "memory", "time", "device"}
 
 
-def fit_recipe(recipe: ModelRecipe, footage: Footage | None, wishes: Mapping[str, Any], *, workers: int = 1) -> ModelRecipe:
+def fit_recipe(recipe: ModelRecipe, footage: Footage | None, user_settings: Mapping[str, Any], *, workers: int = 1) -> ModelRecipe:
     """Adapt a recipe to its GPU, and to its `time` budget if the user gave one.
 
     `footage` is the checked clips. It may be None if the recipe states their total length as `hours`. Raises
     InvalidRequestError if the user's settings do not fit the GPU or the time.
     """
-    planner = _Planner(choose_target(recipe, workers=workers), footage, expand_camera_settings(wishes))
+    planner = _Planner(choose_target(recipe, workers=workers), footage, expand_camera_settings(user_settings))
     recipe = planner.with_precision(recipe)
-    if "time" in wishes and recipe.time is not None:
+    if "time" in user_settings and recipe.time is not None:
         return planner.with_time(recipe, parse_duration(recipe.time))
     if planner.target.memory_budget is None:
         return recipe
@@ -60,7 +60,9 @@ def fit_recipe(recipe: ModelRecipe, footage: Footage | None, wishes: Mapping[str
 
 
 def estimate_needs(recipe: ModelRecipe, footage: Footage | None, target: TargetDevice) -> RunNeeds:
-    return RunNeeds.of(recipe, footage, speed=target.speed(recipe.precision), workers=target.workers, is_on_cpu=target.measured == "cpu")
+    return RunNeeds.of(
+        recipe, footage, speed=target.speed(recipe.precision), workers=target.workers, is_on_cpu=target.benchmark_device == "cpu"
+    )
 
 
 def has_enough_training(needs: RunNeeds) -> bool:
@@ -76,10 +78,10 @@ class _Planner:
 
     target: TargetDevice
     footage: Footage | None
-    wishes: Mapping[str, Any]
+    user_settings: Mapping[str, Any]
 
     def with_precision(self, recipe: ModelRecipe) -> ModelRecipe:
-        if "precision" in self.wishes:
+        if "precision" in self.user_settings:
             if recipe.precision == "bfloat16" and not self.target.has_bfloat16:
                 raise InvalidRequestError(
                     f"precision is bfloat16, which the {self.target.name} lacks; leave it out, or write precision=float32",
@@ -88,7 +90,7 @@ class _Planner:
             return recipe
         if not self.target.has_bfloat16:
             return recipe.model_copy(update={"precision": "float32"})
-        return recipe.model_copy(update={"precision": "bfloat16"}) if self.wishes.get("card") else recipe
+        return recipe.model_copy(update={"precision": "bfloat16"}) if self.user_settings.get("card") else recipe
 
     def with_memory(self, recipe: ModelRecipe) -> ModelRecipe:
         """Return the fastest settings that fit. Raises InvalidRequestError where none do."""
@@ -100,7 +102,7 @@ class _Planner:
     def with_checkpoint_interval(self, recipe: ModelRecipe) -> ModelRecipe:
         """Save less often where a checkpoint takes long. A resumed run keeps its own interval."""
         is_chosen = recipe.save_every_seconds != ModelRecipe.model_fields["save_every_seconds"].default
-        if "save_every_seconds" in self.wishes or (is_chosen and not GPU_SETTINGS & self.wishes.keys()):
+        if "save_every_seconds" in self.user_settings or (is_chosen and not GPU_SETTINGS & self.user_settings.keys()):
             return recipe
         needs = self._needs(recipe) if self.target.is_timed else RunNeeds.of(recipe, self.footage, speed=inf)
         minutes = ceil(needs.checkpoint_seconds("simple") / MAX_CHECKPOINT_TIME_FRACTION / 60)
@@ -138,13 +140,13 @@ class _Planner:
         return estimate_needs(recipe, self.footage, self.target)
 
     def _is_wished(self, part: str, field: str) -> bool:
-        own = self.wishes.get(part)
-        by_parts = self.wishes.get("parts", {}).get(part)
-        return field in self.wishes or any(isinstance(each, Mapping) and field in each for each in (own, by_parts))
+        own = self.user_settings.get(part)
+        by_parts = self.user_settings.get("parts", {}).get(part)
+        return field in self.user_settings or any(isinstance(each, Mapping) and field in each for each in (own, by_parts))
 
     def _sizes(self, recipe: ModelRecipe) -> Iterator[ModelRecipe]:
         """Yield the recipe at its default resolution, then at smaller ones of that aspect ratio, unless the user gave one."""
-        if {"width", "height"} & self.wishes.get("size", {}).keys():
+        if {"width", "height"} & self.user_settings.get("size", {}).keys():
             yield recipe
             return
         own = SIZES[recipe.new_model].model.video
@@ -156,14 +158,14 @@ class _Planner:
         memory_budget = self.target.memory_budget
         if memory_budget is None:
             return recipe
-        is_anew = bool(GPU_SETTINGS & self.wishes.keys())
+        is_anew = bool(GPU_SETTINGS & self.user_settings.keys())
 
         def values(name: str) -> list[bool]:
             own = getattr(recipe, name)
-            return [own] if name in self.wishes or (own and not is_anew) else [False, True]
+            return [own] if name in self.user_settings or (own and not is_anew) else [False, True]
 
         for offloaded, checkpointing in product(values("offloaded"), values("checkpointing")):
-            if offloaded and not checkpointing and "checkpointing" not in self.wishes:
+            if offloaded and not checkpointing and "checkpointing" not in self.user_settings:
                 continue  # activations outgrow what offloading frees, at any size that needs it
             way = recipe.model_copy(update={"offloaded": offloaded, "checkpointing": checkpointing})
             for part in recipe.trained_parts:
@@ -209,7 +211,7 @@ class _Planner:
     def _too_large(self, recipe: ModelRecipe) -> InvalidRequestError:
         """Return the refusal of a recipe that does not fit, with a change that does."""
         assert self.target.memory_budget is not None
-        tightest = recipe.model_copy(update={name: True for name in ("checkpointing", "offloaded") if name not in self.wishes})
+        tightest = recipe.model_copy(update={name: True for name in ("checkpointing", "offloaded") if name not in self.user_settings})
         peaks = {part: self._peak(list(self._with_rows(tightest, part, is_anew=True))[-1], part) for part in recipe.trained_parts}
         part = max(peaks, key=peaks.__getitem__)
         return InvalidRequestError(
@@ -222,7 +224,7 @@ class _Planner:
         if self.target.workers > 1 and replace(self, target=replace(self.target, workers=1))._fitted(recipe) is not None:
             return "leave out --workers, whose exchange of gradients takes GPU memory"
         free = _Planner(self.target, self.footage, {"card": recipe.card})
-        wished = [name for name in ("checkpointing", "offloaded") if name in self.wishes and not getattr(recipe, name)]
+        wished = [name for name in ("checkpointing", "offloaded") if name in self.user_settings and not getattr(recipe, name)]
         wished += [f"{part}.at_once" for part in recipe.parts if self._is_wished(part, "at_once")]
         leave_out = f"leave out {', '.join(wished)}" if wished else ""
         if free._fitted(recipe) is not None:

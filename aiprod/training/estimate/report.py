@@ -27,7 +27,7 @@ def summary_lines(needs: RunNeeds, target: TargetDevice, parts: Sequence[str]) -
     budget_text = "" if target.memory_budget is None else f", of {format_bytes(target.memory_budget)} that tensors may take"
     peak = max(step.peak for step in needs.steps.values())
     memory = {"memory": f"{format_bytes(peak)} on the GPU{budget_text}", "RAM": format_bytes(needs.ram_bytes)}
-    if target.measured == "cpu":
+    if target.benchmark_device == "cpu":
         # On a CPU, the tensors are in RAM too, so there is only one figure.
         memory = {"memory": format_bytes(_ram_on_cpu(needs))}
     disk_text = ", ".join(f"{kind} {format_bytes(size)}" for kind, size in needs.disk.items())
@@ -106,7 +106,7 @@ def _describe_time(needs: RunNeeds, target: TargetDevice, parts: Sequence[str]) 
         return "no part is left"
     encoding = f", of which {format_duration(needs.encoding_seconds)} encode the clips" if "simple" in parts else ""
     devices = target.name if target.workers == 1 or needs.is_on_cpu else f"{target.workers} x {target.name} in one machine"
-    source = "its data sheet" if target.sheet else "a short measurement"
+    source = "its data sheet" if target.datasheet else "a short measurement"
     return f"{format_duration(needs.left_seconds(parts))} on {devices}{encoding} (computed from {source})"
 
 

@@ -133,7 +133,7 @@ def _with_recorded_captions(rows: Sequence[Row], data: Path, *, folder: Path) ->
 
 def check_captions(clips: Sequence[Clip]) -> None:
     """Raise InvalidRequestError for clips without a caption, which would vanish, and for a placeholder that would be trained."""
-    if wordless := [clip.row for clip in clips if clip.film is not None and not clip.row.caption]:
+    if wordless := [clip.row for clip in clips if clip.info is not None and not clip.row.caption]:
         raise InvalidRequestError(
             f"{len(wordless)} of {len(clips)} clips have no caption, such as {wordless[0].name}; run `aiprod data caption`, give them one "
             f"with --caption, or take them away{''.join(f'; {note}' for note in wordless[0].notes)}",

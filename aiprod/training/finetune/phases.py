@@ -38,18 +38,18 @@ class Curriculum(Strict, extra="allow"):
     phases: list[Phase] = Field(min_length=1)
 
 
-def plan_phases(file: Path, wishes: Mapping[str, Any], *, folder: Path | None, watcher: Watcher, workers: int = 1) -> Iterator[Run]:
+def plan_phases(file: Path, user_settings: Mapping[str, Any], *, folder: Path | None, watcher: Watcher, workers: int = 1) -> Iterator[Run]:
     """Yield the planned run of each unfinished phase. The caller must train each run before it asks for the next.
 
-    `file` is the curriculum's YAML. `wishes` are recipe fields that the user gave, and override those of all phases.
+    `file` is the curriculum's YAML. `user_settings` are recipe fields that the user gave, and override those of all phases.
     """
     curriculum = read_model(file, Curriculum)
-    curriculum = curriculum.model_copy(update={name: wishes[name] for name in ("model", "weights") if name in wishes})
+    curriculum = curriculum.model_copy(update={name: user_settings[name] for name in ("model", "weights") if name in user_settings})
     folder = folder or Path("runs") / curriculum.name
     common = curriculum.model_dump(exclude={"phases"}, exclude_none=True)
     denoiser = _create_random_denoiser(curriculum, folder)
     for number, phase in enumerate(curriculum.phases, 1):
-        overrides = {**phase.model_dump(exclude={"name", "data"}), **wishes}
+        overrides = {**phase.model_dump(exclude={"name", "data"}), **user_settings}
         overrides["name"] = curriculum.name if number == len(curriculum.phases) else phase.name
         if denoiser is not None:
             overrides["denoiser"] = str(denoiser)

@@ -1,6 +1,6 @@
 """Plan a fine-tuning run: complete its recipe with defaults, check its clips, and fit it into GPU memory.
 
-`wishes` are the settings that the user gave. A folder that already holds a run is resumed, unless they contradict it.
+A folder that already holds a run is resumed, unless the user's settings contradict that run.
 """
 
 from collections.abc import Mapping, Sequence
@@ -133,35 +133,35 @@ class Run:
 
 
 def plan_run(
-    source: Path, wishes: Mapping[str, Any], *, folder: Path | None, watcher: Watcher, workers: int = 1, extends: bool = True
+    source: Path, user_settings: Mapping[str, Any], *, folder: Path | None, watcher: Watcher, workers: int = 1, extends: bool = True
 ) -> Run:
-    """Plan a run on clips, or the one that goes on in the folder `source`. `wishes` are fields of the recipe that differ from the defaults.
+    """Plan a new run on the clips in `source`, or resume the run in that folder. `user_settings` override the recipe's defaults.
 
     If it `extends`, a run that was begun may get more steps. Raises InvalidRequestError when it cannot begin, or was begun otherwise.
     """
     if is_run(source):
         check_own_folder(source, folder)
-        run = _go_on(source, wishes, watcher=watcher, workers=workers)
+        run = _go_on(source, user_settings, watcher=watcher, workers=workers)
         steps = steps_taken(run.recipe, run.family, folder=source)
         check_enough_steps_left(run.recipe, read_tuning_recipe(source), run.family, run.clips, folder=source, steps=steps)
         return run
-    model = wishes.get("model", "miniature")
+    model = user_settings.get("model", "miniature")
     if model in CATALOGUE:
         check_packages(f"model {model}")  # before anything is fetched
-    weights = wishes.get("weights") or pin_names(model, {}).get("weights")  # a short name's, at the commit of today
+    weights = user_settings.get("weights") or pin_names(model, {}).get("weights")  # a short name's, at the commit of today
     try:
         family = make_family(model, weights=weights)
     except UnknownModelError as error:
         raise UnknownModelError(f"model {model!r} is unknown; {trainable_models_hint()}", field="model") from error
-    recipe = make_recipe({"data": str(source), "weights": weights, **wishes}, family, workers=workers)
+    recipe = make_recipe({"data": str(source), "weights": weights, **user_settings}, family, workers=workers)
     folder = folder or Path("runs") / recipe.name
     if is_run(folder):  # what was not wished stays as it was when the run began
-        changes = {name: wish for name, wish in wishes.items() if is_changeable(name) and (extends or name != "steps")}
+        changes = {name: wish for name, wish in user_settings.items() if is_changeable(name) and (extends or name != "steps")}
         begun = read_tuning_recipe(folder)
-        check_same_settings(recipe, begun, {name: wish for name, wish in wishes.items() if name not in changes}, folder=folder)
+        check_same_settings(recipe, begun, {name: wish for name, wish in user_settings.items() if name not in changes}, folder=folder)
         check_same_training(recipe, begun, folder=folder)
         run = _go_on(folder, {"data": recipe.data, **changes}, watcher=watcher, workers=workers)
-        _check_repeated(run, begun, data=recipe.data, has_steps="steps" in wishes, is_phase=not extends)
+        _check_repeated(run, begun, data=recipe.data, has_steps="steps" in user_settings, is_phase=not extends)
         return run
     _check_machine(recipe, workers=workers)
     family = open_family(recipe)
@@ -173,15 +173,15 @@ def plan_run(
         )
     check_folder(folder, names=_names_written(recipe, family), field="folder")
     clips = check_dataset(recipe, family, watcher, folder=folder)
-    recipe = _with_audio(recipe, wishes, clips)
+    recipe = _with_audio(recipe, user_settings, clips)
     if recipe.from_lora:
-        recipe = with_lora_layout(recipe, family, user_fields=wishes)
-    if "num_frames" not in wishes.get("size", {}) and (shorter := _shortened(recipe, family, clips, workers=workers)):
+        recipe = with_lora_layout(recipe, family, user_fields=user_settings)
+    if "num_frames" not in user_settings.get("size", {}) and (shorter := _shortened(recipe, family, clips, workers=workers)):
         allowed = f"{shorter.size.num_frames} frames of each clip, not {recipe.size.num_frames}"
         watcher.say(f"warning: memory allows {allowed}; smaller ones allow more")
         recipe = shorter
         clips = check_dataset(shorter, family, watcher, folder=folder)
-    recipe = _with_steps(recipe, wishes, family, clips=sum(clip.bucket is not None for clip in clips))
+    recipe = _with_steps(recipe, user_settings, family, clips=sum(clip.bucket is not None for clip in clips))
     check_samples(recipe, family, clips)
     return _check(recipe, family, clips, folder=folder, workers=workers)
 
@@ -245,22 +245,22 @@ def _check_steps(recipe: TuningRecipe, family: Family, *, folder: Path) -> None:
         )
 
 
-def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> TuningRecipe:
-    """Complete the wishes by what suits the family. Raises InvalidRequestError naming field, value and way out."""
-    kind = wishes.get("kind", "lora")
-    teaches_word = kind == "lora" and bool(wishes.get("trigger"))
+def make_recipe(user_settings: dict[str, Any], family: Family, *, workers: int = 1) -> TuningRecipe:
+    """Complete the settings by what suits the family. Raises InvalidRequestError naming field, value and way out."""
+    kind = user_settings.get("kind", "lora")
+    teaches_word = kind == "lora" and bool(user_settings.get("trigger"))
     hooks = hooks_of(family)
     suited = hooks.defaults(family, teaches_word)
-    machine = machine_defaults(wishes)
-    offloads_optimizer = kind == "full" and wishes.get("offloaded")
+    machine = machine_defaults(user_settings)
+    offloads_optimizer = kind == "full" and user_settings.get("offloaded")
     has_small_optimizer = machine["device"].startswith("cuda") and find_spec("bitsandbytes") is not None and not offloads_optimizer
     content: dict[str, Any] = {
-        "name": as_name(wishes.get("trigger") or Path(wishes["data"]).absolute().stem),
+        "name": as_name(user_settings.get("trigger") or Path(user_settings["data"]).absolute().stem),
         "model": family.name,
         "long_clips": "refused",
         "steps": 1,  # until the clips are counted
         "batch": max(suited.batch, workers),
-        "learning_rate": suited.learning_rate * (FULL_TUNING_RATE_FACTOR if wishes.get("kind") == "full" else 1),
+        "learning_rate": suited.learning_rate * (FULL_TUNING_RATE_FACTOR if user_settings.get("kind") == "full" else 1),
         "rank": suited.rank,
         "layers": list(hooks.layers)[:3],
         "sound": trains_audio(family),  # until the clips' audio is checked
@@ -268,7 +268,7 @@ def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> 
         "optimizer": "muon" if suited.uses_muon and kind != "full" else "adamw8bit" if has_small_optimizer else "adamw",
         "directory": str(Path.cwd()),
         **machine,
-        **wishes,
+        **user_settings,
     }
     if kind == "full" and hooks.offloads:
         content.setdefault("trained_as", "float32")  # bfloat16 rounds small updates away
@@ -291,7 +291,7 @@ def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> 
     if not hooks.pins_first_frame(family):
         parts["given"] = {"first_frame": 0.0}
     for name, defaults in parts.items():
-        given = wishes.get(name, {})
+        given = user_settings.get(name, {})
         content[name] = {**defaults, **given} if isinstance(given, Mapping) else given
     recipe = validate_recipe(content)
     _check_options(recipe, family)
@@ -349,11 +349,11 @@ def _check_machine(recipe: TuningRecipe, *, workers: int, begun_in: Path | None 
         )
 
 
-def _with_audio(recipe: TuningRecipe, wishes: Mapping[str, Any], clips: Sequence[Clip]) -> TuningRecipe:
+def _with_audio(recipe: TuningRecipe, user_settings: Mapping[str, Any], clips: Sequence[Clip]) -> TuningRecipe:
     """Train audio and its layers where clips have some. Raises InvalidRequestError when that was wished, and none has."""
     if any(clip.with_audio for clip in clips):
-        return recipe if "layers" in wishes else recipe.model_copy(update={"layers": ("both",)})
-    if recipe.sound and ("sound" in wishes or AUDIO_LAYERS & set(recipe.layers)):
+        return recipe if "layers" in user_settings else recipe.model_copy(update={"layers": ("both",)})
+    if recipe.sound and ("sound" in user_settings or AUDIO_LAYERS & set(recipe.layers)):
         raise InvalidRequestError(
             f"{recipe.data}: no clip has audio to train; leave out sound and layers, or see why with "
             f"`aiprod data check --model {recipe.model}`",
@@ -362,13 +362,13 @@ def _with_audio(recipe: TuningRecipe, wishes: Mapping[str, Any], clips: Sequence
     return recipe.model_copy(update={"sound": False})
 
 
-def _with_steps(recipe: TuningRecipe, wishes: Mapping[str, Any], family: Family, *, clips: int) -> TuningRecipe:
+def _with_steps(recipe: TuningRecipe, user_settings: Mapping[str, Any], family: Family, *, clips: int) -> TuningRecipe:
     """Set the steps by the number of clips, and the samples by that of the steps, unless they were wished."""
     suited = hooks_of(family).defaults(family, recipe.teaches_word)
     of_step = recipe.batch * recipe.accumulation * (1 - recipe.preservation.share)
-    steps = recipe.steps if "steps" in wishes else suited.steps(clips, batch=of_step)
+    steps = recipe.steps if "steps" in user_settings else suited.steps(clips, batch=of_step)
     recipe = recipe.model_copy(update={"steps": steps})
-    return recipe if "every" in wishes.get("samples", {}) else _with_usual_samples(recipe)
+    return recipe if "every" in user_settings.get("samples", {}) else _with_usual_samples(recipe)
 
 
 def _with_usual_samples(recipe: TuningRecipe) -> TuningRecipe:
@@ -391,9 +391,9 @@ def _check(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, folde
 
 def _is_long(clip: Clip) -> bool:
     """Return whether under half of a clip is trained, or under a third of a short one."""
-    if clip.film is None or clip.bucket is None:
+    if clip.info is None or clip.bucket is None:
         return False
-    return clip.film.seconds > clip.seconds * (2 if clip.film.seconds > SPLIT_SECONDS else 3)
+    return clip.info.seconds > clip.seconds * (2 if clip.info.seconds > SPLIT_SECONDS else 3)
 
 
 def _check_lengths(clips: Sequence[Clip]) -> None:
@@ -401,11 +401,11 @@ def _check_lengths(clips: Sequence[Clip]) -> None:
     if not (long := [clip for clip in clips if _is_long(clip)]):
         return
     first = long[0]
-    assert first.film is not None
+    assert first.info is not None
     longest = max(ceil(10 * first.seconds) / 10, MIN_CLIP_SECONDS)
     raise InvalidRequestError(
         f"{len(long)} of {len(clips)} clips are much longer than what is trained, such as {first.row.name} with its first "
-        f"{first.seconds:.1f} of {first.film.seconds:.1f} s; divide them with `aiprod data split CLIPS -o FOLDER --longest {longest:g}` "
+        f"{first.seconds:.1f} of {first.info.seconds:.1f} s; divide them with `aiprod data split CLIPS -o FOLDER --longest {longest:g}` "
         "and caption the parts, or add long_clips=beginning to train only the beginning of each",
         field="long_clips",
     )
@@ -423,9 +423,9 @@ def _shortened(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, w
 
 def _cut(clip: Clip, frames: int) -> Clip:
     """Return a clip in the longest bucket that it can get where none has more frames."""
-    if clip.film is None or clip.bucket is None or clip.bucket.num_frames == 1:
+    if clip.info is None or clip.bucket is None or clip.bucket.num_frames == 1:
         return clip
-    return replace(clip, bucket=replace(clip.bucket, num_frames=min(frames, count_frames_at_rate(clip.film, clip.bucket.frame_rate))))
+    return replace(clip, bucket=replace(clip.bucket, num_frames=min(frames, count_frames_at_rate(clip.info, clip.bucket.frame_rate))))
 
 
 def fit_memory(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, workers: int = 1) -> tuple[TuningRecipe, Estimate]:

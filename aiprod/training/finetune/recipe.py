@@ -242,9 +242,9 @@ def is_changeable(name: str) -> bool:
     return ALIASES.get(name, name) in CHANGEABLE_FIELDS
 
 
-def check_same_settings(recipe: TuningRecipe, begun: TuningRecipe, wishes: Mapping[str, Any], *, folder: Path) -> None:
-    """Raise InvalidRequestError when a run was begun with another model, or with other values of these wishes."""
-    for name in ("model", *_wished_fields(wishes)):
+def check_same_settings(recipe: TuningRecipe, begun: TuningRecipe, user_settings: Mapping[str, Any], *, folder: Path) -> None:
+    """Raise InvalidRequestError when a run was begun with another model, or with other values of these settings."""
+    for name in ("model", *_wished_fields(user_settings)):
         now, then = (reduce(lambda part, field: getattr(part, field, None), name.split("."), each) for each in (recipe, begun))
         if now != then and not (name in PATH_FIELDS and is_same_path(now, then)):
             raise InvalidRequestError(
@@ -254,8 +254,8 @@ def check_same_settings(recipe: TuningRecipe, begun: TuningRecipe, wishes: Mappi
             )
 
 
-def _wished_fields(wishes: Mapping[str, Any]) -> Iterator[str]:
-    for name, value in wishes.items():
+def _wished_fields(user_settings: Mapping[str, Any]) -> Iterator[str]:
+    for name, value in user_settings.items():
         if isinstance(value, Mapping):
             yield from (f"{name}.{part}" for part in value)
         else:

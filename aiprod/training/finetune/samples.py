@@ -89,7 +89,9 @@ class Sampler:
         pipeline = IC_LORA_PIPELINE if self._follows else recipe.samples.pipeline
         if self._follows:
             examples = [
-                each for each in examples if each.video.num_frames > 1 and each.follows and each.follows.stat().st_size <= MAX_BYTES
+                each
+                for each in examples
+                if each.video.num_frames > 1 and each.reference_video and each.reference_video.stat().st_size <= MAX_BYTES
             ]
         if pipeline not in pipelines_of(family) or not examples:
             count = 0
@@ -135,8 +137,8 @@ class Sampler:
         video = replace(example.video, num_frames=min(example.video.num_frames, self._family.limits.max_frames))
         record: dict[str, Any] = {"prompt": example.caption, "seed": seed, "num_frames": video.num_frames, "frame_rate": video.frame_rate}
         if loras and self._follows:
-            assert example.follows is not None
-            shown = {"footage": Footage(example.follows.read_bytes())}
+            assert example.reference_video is not None
+            shown = {"footage": Footage(example.reference_video.read_bytes())}
             return record | {"height": 2 * video.height, "width": 2 * video.width, "reference_video": shown, "control": loras[0]}
         record |= {"height": video.height, "width": video.width, "pipeline": self._pipeline, **self._images(example)}
         if video.num_frames == 1:

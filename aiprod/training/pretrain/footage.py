@@ -69,7 +69,7 @@ class Footage:
     trained: Sequence[Span]
     held_out: Sequence[Span]  # the spans that are used for validation
     folders: Mapping[str, frozenset[str]]  # for each phase that has a folder, the digests of the clips in it
-    unseen: frozenset[str] = frozenset()  # digests of all clips that must never be trained on
+    held_out_digests: frozenset[str] = frozenset()  # digests of all clips that must never be trained on
     max_spans: int | None = None  # per clip
 
     @property
@@ -80,7 +80,7 @@ class Footage:
     @property
     def languages(self) -> list[str]:
         """The languages in which a tenth of the trained clips or more have a caption, as far as they are named or can be recognized."""
-        rows = [clip.row for clip in self.clips if clip.bucket is not None and clip.digest not in self.unseen]
+        rows = [clip.row for clip in self.clips if clip.bucket is not None and clip.digest not in self.held_out_digests]
         some = rows[:: ceil(len(rows) / LANGUAGE_SAMPLE)]
         counts = Counter(language for row in some for language in _languages_of(row))
         return sorted(language for language, count in counts.items() if count >= LANGUAGE_FRACTION * len(some))
@@ -152,8 +152,8 @@ def footage_warnings(footage: Footage) -> list[str]:
 
 
 def _is_cropped(clip: Clip) -> bool:
-    assert clip.film is not None and clip.bucket is not None
-    ratio = clip.film.width / clip.film.height / (clip.bucket.width / clip.bucket.height)
+    assert clip.info is not None and clip.bucket is not None
+    ratio = clip.info.width / clip.info.height / (clip.bucket.width / clip.bucket.height)
     return min(ratio, 1 / ratio) < MIN_UNCROPPED_FRACTION
 
 
@@ -182,8 +182,8 @@ def pick_varied_spans(spans: Sequence[Span], maximum: int) -> list[Span]:
 
 def _frames_of(clip: Clip) -> int:
     """Count a clip's frames at the trained rate. The last one, which may be missing, counts only where the bucket needs it."""
-    assert clip.film is not None and clip.bucket is not None
-    return max(count_frames_at_rate(clip.film, clip.bucket.frame_rate) - 1, clip.bucket.num_frames) if clip.bucket.num_frames > 1 else 1
+    assert clip.info is not None and clip.bucket is not None
+    return max(count_frames_at_rate(clip.info, clip.bucket.frame_rate) - 1, clip.bucket.num_frames) if clip.bucket.num_frames > 1 else 1
 
 
 def _check(place: Path, recipe: ModelRecipe, watcher: Watcher, *, noted: Sequence[Mapping[str, Any]]) -> list[Clip]:

@@ -1,6 +1,6 @@
 """Plan a pretraining run: complete its recipe, check its clips, and find the parts that are left to train.
 
-`wishes` are the settings that the user gave. A folder that already holds a run is resumed, unless they contradict it.
+A folder that already holds a run is resumed, unless the user's settings contradict that run.
 
 A "part" is one network or training phase of the model, and a "round" is one stretch of training a part.
 """
@@ -63,7 +63,7 @@ class ModelRun:
     recipe: ModelRecipe
     footage: Footage
     folder: Path
-    left: Sequence[str]  # the parts that this command trains
+    parts_to_train: Sequence[str]  # by this command
     outdated: Sequence[str]  # begun parts that must start over: named ones, and those built on them
     named: Sequence[str] = ()  # the parts that the user named with --part
 
@@ -88,19 +88,19 @@ def is_model_run(folder: Path) -> bool:
 
 def plan_model(
     source: Path,
-    wishes: Mapping[str, Any],
+    user_settings: Mapping[str, Any],
     *,
     parts: Sequence[str],
     folder: Path | None,
     watcher: Watcher,
-    fit: FitRecipe = lambda recipe, footage, wishes: recipe,
+    fit: FitRecipe = lambda recipe, footage, user_settings: recipe,
     anew: bool = False,
     workers: int = 1,
 ) -> ModelRun:
     """Plan a new run on the clips in `source`, or resume the run if `source` is a run's folder.
 
     `parts` limits the training to those parts; empty means all. With `anew` they start over. Settings that are not in
-    `wishes` keep their values from the last start. Raises InvalidRequestError if the run cannot begin, or was begun
+    `user_settings` keep their values from the last start. Raises InvalidRequestError if the run cannot begin, or was begun
     with another size.
     """
     named = named_parts(parts)
@@ -110,18 +110,18 @@ def plan_model(
         check_own_folder(source, folder)
         folder = source
     else:
-        wishes = {"data": str(source), **wishes}
-        folder = folder or Path("runs") / _output_of(wishes).name
+        user_settings = {"data": str(source), **user_settings}
+        folder = folder or Path("runs") / _output_of(user_settings).name
     progress, noted = Progress(folder), _noted_in(folder)
     has_begun = any(map(progress.has_begun, PARTS))
     # If a start saved nothing, a later command may ignore its settings.
     begun = noted if has_begun or folder == source else None
-    fields = _first_fields(wishes) if begun is None else begun.model_dump(mode="json")
-    recipe = apply_user_settings(fields, wishes, chosen=named)
+    fields = _first_fields(user_settings) if begun is None else begun.model_dump(mode="json")
+    recipe = apply_user_settings(fields, user_settings, chosen=named)
     check_device(recipe.device, gpu_is_elsewhere=True)
     original = None if noted is None else _original_of(folder, noted)
     check_output(Path(recipe.output), progress, former_output=None if noted is None else Path(noted.output), is_copy=original is not None)
-    if original is not None and "output" not in wishes and Path(recipe.output, MODEL_CARD_FILE).is_file():
+    if original is not None and "output" not in user_settings and Path(recipe.output, MODEL_CARD_FILE).is_file():
         raise InvalidRequestError(
             f"{folder} is a copy of {original}, and would change that run's model {recipe.output}; add --output with a new folder, "
             "a copy of the model, or that very one",
@@ -129,17 +129,17 @@ def plan_model(
         )
     check_report(recipe)
     if recipe.weights is None:
-        recipe = _with_text_encoder(recipe, begun, is_wished="text_encoder" in wishes)
+        recipe = _with_text_encoder(recipe, begun, is_wished="text_encoder" in user_settings)
     elif begun is None:
         check_fits(recipe, Path(recipe.weights))
     if begun is not None:
         _check_clips_are_there(recipe, folder)
     if has_begun:  # size and steps stay as they began
-        wishes = {name: wish for name, wish in wishes.items() if name != "time"}
+        user_settings = {name: wish for name, wish in user_settings.items() if name != "time"}
     rows = read_recorded_clips(folder) if has_begun else []
-    if begun is not None and "max_spans" not in wishes and not progress.rounds_left(begun) and progress.rounds_left(recipe):
+    if begun is not None and "max_spans" not in user_settings and not progress.rounds_left(begun) and progress.rounds_left(recipe):
         recipe = recipe.model_copy(update={"max_spans": None})  # the limit is only for resuming
-    recipe, footage = _with_footage(recipe, wishes, named=named, noted=rows, watcher=watcher, fit=fit)
+    recipe, footage = _with_footage(recipe, user_settings, named=named, noted=rows, watcher=watcher, fit=fit)
     if has_begun:
         check_new_encoding(footage.clips, recipe.encoding, folder=folder)
     recipe = with_workers(recipe, workers)
@@ -153,7 +153,7 @@ def plan_model(
     run = ModelRun(recipe, footage, folder, left, outdated, named)
     if begun is not None and has_begun:
         if folder != source:
-            _check_repeated(run, begun, wishes)
+            _check_repeated(run, begun, user_settings)
         _check_seen(run, begun)
         if recipe.held_out != begun.held_out:
             _check_never_trained(footage, rows)
@@ -165,15 +165,15 @@ def plan_model(
     return run
 
 
-def _check_repeated(run: ModelRun, begun: ModelRecipe, wishes: Mapping[str, Any]) -> None:
+def _check_repeated(run: ModelRun, begun: ModelRecipe, user_settings: Mapping[str, Any]) -> None:
     """Raise InvalidRequestError where a command names clips, and the run that it has found in its folder is not the one for them."""
     recipe, folder = run.recipe, run.folder
     rows = [row for row in _rows_of(run.footage) if row["reason"] is None]
     check_same_dataset(rows, folder, data=recipe.data, begun_on=begun.data)
-    if begun.weights is not None and "weights" not in wishes:
+    if begun.weights is not None and "weights" not in user_settings:
         message = f"{folder} was begun with --weights {begun.weights}; add that, or {NEW_RUN_HINT}"
         raise InvalidRequestError(message, field="weights")
-    sets_steps = "steps" in wishes or any(isinstance(wish, Mapping) and "steps" in wish for wish in wishes.values())
+    sets_steps = "steps" in user_settings or any(isinstance(wish, Mapping) and "steps" in wish for wish in user_settings.values())
     is_trial = all(recipe.parts[part].steps < recipe.sized.steps[part] for part in recipe.trained_parts)
     if is_trial and recipe.time is None and not sets_steps and not run.rounds:
         raise InvalidRequestError(f"{run.output} is a trial, which has ended after fewer steps than usual; {NEW_RUN_HINT}", field="output")
@@ -203,7 +203,7 @@ def _check_seen(run: ModelRun, begun: ModelRecipe) -> None:
 
 def _check_never_trained(footage: Footage, noted: Sequence[Row]) -> None:
     trained = (row for row in noted if row["reason"] is None and not row["is_held_out"])
-    if name := next((row["video"] for row in trained if row["digest"] in footage.unseen), None):
+    if name := next((row["video"] for row in trained if row["digest"] in footage.held_out_digests), None):
         message = f"held_out has {name}, which the run has trained on, so its figures would be too good; take it out of that folder"
         raise InvalidRequestError(message, field="held_out")
 
@@ -238,13 +238,13 @@ def named_parts(parts: Sequence[str]) -> list[str]:
     return named
 
 
-def _first_fields(wishes: Mapping[str, Any]) -> dict[str, Any]:
-    fields = default_fields(wishes.get("new_model"), wishes)
-    if wishes.get("weights") is None:
+def _first_fields(user_settings: Mapping[str, Any]) -> dict[str, Any]:
+    fields = default_fields(user_settings.get("new_model"), user_settings)
+    if user_settings.get("weights") is None:
         return fields
-    if "text_encoder" in wishes:
+    if "text_encoder" in user_settings:
         raise InvalidRequestError("a run with --weights keeps that model's text encoder; leave text_encoder out", field="text_encoder")
-    return fields | fields_of_model(Path(str(wishes["weights"])))
+    return fields | fields_of_model(Path(str(user_settings["weights"])))
 
 
 def with_workers(recipe: ModelRecipe, workers: int) -> ModelRecipe:
@@ -256,10 +256,10 @@ def with_workers(recipe: ModelRecipe, workers: int) -> ModelRecipe:
     return recipe.model_copy(update={"parts": parts})
 
 
-def _output_of(wishes: Mapping[str, Any]) -> Path:
-    if "output" not in wishes:
+def _output_of(user_settings: Mapping[str, Any]) -> Path:
+    if "output" not in user_settings:
         raise InvalidRequestError("a new model needs a folder of its own; add --output FOLDER", field="output")
-    return Path(str(wishes["output"])).resolve()
+    return Path(str(user_settings["output"])).resolve()
 
 
 def _noted_in(folder: Path) -> ModelRecipe | None:
@@ -298,15 +298,15 @@ def _check_clips_are_there(recipe: ModelRecipe, folder: Path) -> None:
 
 
 def _with_footage(
-    recipe: ModelRecipe, wishes: Mapping[str, Any], *, named: Sequence[str], noted: Sequence[Row], watcher: Watcher, fit: FitRecipe
+    recipe: ModelRecipe, user_settings: Mapping[str, Any], *, named: Sequence[str], noted: Sequence[Row], watcher: Watcher, fit: FitRecipe
 ) -> tuple[ModelRecipe, Footage]:
     """Check the clips, and suit the recipe to them and to the GPU."""
-    is_requested = wishes.get("sound") is True or any(PARTS[part].is_audio for part in named)
+    is_requested = user_settings.get("sound") is True or any(PARTS[part].is_audio for part in named)
     size = recipe.size
-    if "time" in wishes and "size" not in wishes:  # the time chooses the size, and smaller clips may do for that
+    if "time" in user_settings and "size" not in user_settings:  # the time chooses the size, and smaller clips may do for that
         size = size.model_copy(update={"width": MIN_SIDE, "height": MIN_SIDE})
     footage = check_footage(recipe.model_copy(update={"size": size}), watcher, noted=noted)
-    fitted = fit(_with_audio(recipe, footage, is_requested=is_requested), footage, wishes)
+    fitted = fit(_with_audio(recipe, footage, is_requested=is_requested), footage, user_settings)
     if fitted.size != size:
         footage = check_footage(recipe.model_copy(update={"size": fitted.size}), watcher, noted=noted)
     for warning in footage_warnings(footage):
@@ -379,7 +379,7 @@ def _rows_of(footage: Footage) -> list[dict[str, Any]]:
             "video": printable_name(clip.row.name),
             "digest": clip.digest,
             "captions": list(clip.row.captions),
-            "is_held_out": clip.digest in footage.unseen,
+            "is_held_out": clip.digest in footage.held_out_digests,
             "reason": clip.reason or None,
         }
         for clip in footage.clips

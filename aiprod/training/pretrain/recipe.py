@@ -147,7 +147,7 @@ def _sized(name: SizeName, video: VideoSize, patch: int, design: Design, sigmas:
     )
 
 
-def default_fields(name: object, wishes: Mapping[str, Any]) -> dict[str, Any]:
+def default_fields(name: object, user_settings: Mapping[str, Any]) -> dict[str, Any]:
     """Return the fields that a size and this machine suggest. Raises InvalidRequestError for an unknown size or device."""
     size = next((size for known, size in SIZES.items() if known == name), None)
     if size is None:
@@ -159,7 +159,7 @@ def default_fields(name: object, wishes: Mapping[str, Any]) -> dict[str, Any]:
         "refinement_sigmas": list(size.refinement_sigmas),
         "max_spans": None,
         "parts": parts,
-        **machine_defaults(wishes),
+        **machine_defaults(user_settings),
     }
 
 
@@ -168,21 +168,21 @@ def _default_settings(name: str, size: Size) -> dict[str, Any]:
     return {"steps": size.steps[name], "batch": part.batch, "learning_rate": float(f"{part.learning_rate * size.rate_factor:.3g}")}
 
 
-def apply_user_settings(fields: Mapping[str, Any], wishes: Mapping[str, Any], *, chosen: Collection[str]) -> ModelRecipe:
-    """Return the recipe of these fields, changed by a command's wishes. Raises InvalidRequestError naming field, value and way out.
+def apply_user_settings(fields: Mapping[str, Any], user_settings: Mapping[str, Any], *, chosen: Collection[str]) -> ModelRecipe:
+    """Return the recipe of these fields, changed by a command's settings. Raises InvalidRequestError naming field, value and way out.
 
-    A wish may name a part, as in `vae.steps`. The wish `steps` is for each `chosen` part; none stands for all that the run has.
+    A setting may name a part, as in `vae.steps`. The setting `steps` is for each `chosen` part; none stands for all that the run has.
     An optional part joins the run when it is chosen or wished.
     """
-    wishes = expand_camera_settings(wishes)
-    changes = {name: wish for name, wish in wishes.items() if name != "steps" and not _is_part(name, wish)}
+    user_settings = expand_camera_settings(user_settings)
+    changes = {name: wish for name, wish in user_settings.items() if name != "steps" and not _is_part(name, wish)}
     changes |= {name: str(Path(changes[name]).absolute()) for name in PATH_FIELDS if isinstance(changes.get(name), str)}
     folders = (name for name in ESTIMATORS.values() if isinstance(changes.get(name), str) and Path(changes[name]).is_dir())
     content = _merged(fields, changes | {name: str(Path(changes[name]).absolute()) for name in folders})
-    content = _with_optional(content, {*chosen, *wishes})
-    if "steps" in wishes:
-        content = _merged(content, {"parts": {name: {"steps": wishes["steps"]} for name in chosen or _parts_in(content)}})
-    content = _merged(content, {"parts": {name: wish for name, wish in wishes.items() if _is_part(name, wish)}})
+    content = _with_optional(content, {*chosen, *user_settings})
+    if "steps" in user_settings:
+        content = _merged(content, {"parts": {name: {"steps": user_settings["steps"]} for name in chosen or _parts_in(content)}})
+    content = _merged(content, {"parts": {name: wish for name, wish in user_settings.items() if _is_part(name, wish)}})
     if errors := correct_slips(content, ModelRecipe):
         field, message = describe_validation_error(content, errors[0], ModelRecipe)
         if not errors[0]["loc"] and (refusal := errors[0].get("ctx", {}).get("error")):  # of the whole recipe, which is no file
@@ -192,10 +192,10 @@ def apply_user_settings(fields: Mapping[str, Any], wishes: Mapping[str, Any], *,
     return ModelRecipe.model_validate(content)
 
 
-def expand_camera_settings(wishes: Mapping[str, Any]) -> dict[str, Any]:
-    """Turn a wish such as `cameras.steps` into one for each camera's part. Their own wishes win."""
-    others = {name: wish for name, wish in wishes.items() if name != "cameras"}
-    return _merged(dict.fromkeys(CAMERAS, wishes["cameras"]), others) if "cameras" in wishes else others
+def expand_camera_settings(user_settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Turn a setting such as `cameras.steps` into one for each camera's part. Their own settings win."""
+    others = {name: wish for name, wish in user_settings.items() if name != "cameras"}
+    return _merged(dict.fromkeys(CAMERAS, user_settings["cameras"]), others) if "cameras" in user_settings else others
 
 
 def _with_optional(content: dict[str, Any], named: Collection[str]) -> dict[str, Any]:

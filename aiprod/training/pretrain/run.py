@@ -100,7 +100,7 @@ def _parts_to_train(run: ModelRun, watcher: Watcher) -> Generator[PartToTrain]:
     with closing(objectives.reader):
         # Rounds with a checkpoint are finished first. Resumed later, they would miss what the parts before them learn in this run.
         for only_begun in (True, False):
-            rounds = [next_round for part, next_round in progress.rounds_left(recipe).items() if part in run.left]
+            rounds = [next_round for part, next_round in progress.rounds_left(recipe).items() if part in run.parts_to_train]
             rounds = [next_round for next_round in rounds if list_checkpoints(next_round.folder) or not only_begun]
             wait_for_all()
             for next_round in rounds:

@@ -73,13 +73,13 @@ def test_a_lora_is_trained_and_changes_the_video(model, tmp_path, monkeypatch):
     monkeypatch.setenv("AIPROD_DATA", str(tmp_path / "data"))
     weights = WEIGHTS[model](tmp_path / "weights")
     write(tmp_path / "clips/a.mp4", moving(17), caption="a square", heard=False)
-    wishes = {"model": model, "weights": weights, "trigger": "zorb", "steps": 2, "batch": 1, "learning_rate": 0.01}
+    user_settings = {"model": model, "weights": weights, "trigger": "zorb", "steps": 2, "batch": 1, "learning_rate": 0.01}
     if weights:
-        wishes["stored_as"] = "float32"  # most CPUs are slow in bfloat16
+        user_settings["stored_as"] = "float32"  # most CPUs are slow in bfloat16
     side = 64 if model == "ltx2" else 32
     sides = {"height": side, "width": side}
     size = SIZE | sides | {"frame_rate": 16.0}
-    run = plan_run(tmp_path / "clips", QUICK | wishes | {"size": size}, folder=tmp_path / "run", watcher=Quiet())
+    run = plan_run(tmp_path / "clips", QUICK | user_settings | {"size": size}, folder=tmp_path / "run", watcher=Quiet())
     train_run(run, watcher=Quiet())
 
     family = make_family(model, weights=weights, precision="float32")

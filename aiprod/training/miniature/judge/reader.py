@@ -63,7 +63,7 @@ class ClipReading:
     relation: str | None
     refused: str | None  # why the clip is not clean, or None
     # For each camera move that is consistent with the clip: the objects with the motions that they have under that move.
-    under: dict[str, tuple[ObjectReading, ...]] = field(default_factory=dict)
+    objects_by_camera: dict[str, tuple[ObjectReading, ...]] = field(default_factory=dict)
 
 
 # --- fitting motions to tracks
@@ -272,7 +272,7 @@ def score(reading: ClipReading, attributes: dict[str, str]) -> dict[str, bool]:
     if len(reading.things) > 1 and not asked_two:
         return {slot: slot in _SCENE_SLOTS and getattr(reading, slot) == attributes[slot] for slot in slots}
     if reading.pattern == "plain":
-        reading = replace(reading, things=reading.under.get(attributes.get("camera", ""), reading.things))
+        reading = replace(reading, things=reading.objects_by_camera.get(attributes.get("camera", ""), reading.things))
     asked = {slot: attributes[slot] for slot in slots}
     results = [_score_as(reading, pair, relation, asked) for pair, relation in _assignments(reading)]
     return max(results, key=lambda result: sum(result.values()))

@@ -13,7 +13,7 @@ from torchmetrics.functional.image import structural_similarity_index_measure
 from aiprod.training.miniature.dataset import FRAME_RATE
 from aiprod.training.miniature.judge.reader import find_onsets, read_clip
 from aiprod.training.miniature.objectives.audio import AUDIBLE_MOTIONS, render_waveforms
-from aiprod.training.miniature.quality.examiner import NUM_FRAMES, Examiner, Figures, held_out_caption, held_out_scenes
+from aiprod.training.miniature.quality.examiner import NUM_FRAMES, Examiner, Metrics, held_out_caption, held_out_scenes
 from aiprod.training.miniature.world.scenes import SceneMix
 from aiprod_components.media.audio import read_audio
 from aiprod_components.media.decode import decode_video
@@ -29,7 +29,7 @@ SECONDS = NUM_FRAMES / FRAME_RATE  # duration of a clip
 BounceAndClickTimes = tuple[Sequence[float], Sequence[float]]  # times in seconds of the visible bounces, and of the audible clicks
 
 
-def audio_reconstruction(examiner: Examiner, *, count: int) -> Figures:
+def audio_reconstruction(examiner: Examiner, *, count: int) -> Metrics:
     """Encode and decode the audio of held-out scenes, and return the SSIM between the original and the decoded log-mel spectrograms."""
     vae = cast(AudioVAE, examiner.family.load("audio_vae"))
     scenes = held_out_scenes(count, mix=SceneMix(motions=AUDIBLE_MOTIONS))
@@ -40,7 +40,7 @@ def audio_reconstruction(examiner: Examiner, *, count: int) -> Figures:
     return {"clips": count, "mel_ssim": round(float(similarity), 4)}
 
 
-def audio_sync(examiner: Examiner, *, count: int) -> Figures:
+def audio_sync(examiner: Examiner, *, count: int) -> Metrics:
     """Measure whether audible clicks coincide with visible bounces.
 
     This is done for `count` videos whose audio is generated too, and for half as many videos that are generated from
@@ -83,7 +83,7 @@ def _bounce_near(ys: Float[Tensor, " T"], frame: int) -> float | None:
     return frame - 2 + float(met.clamp(1, 3))
 
 
-def _agreement(pairs: Sequence[BounceAndClickTimes]) -> Figures:
+def _agreement(pairs: Sequence[BounceAndClickTimes]) -> Metrics:
     """Compare moments that were seen with moments that were heard. Those at a clip's ends cannot be told apart, and do not count."""
     inside = [(time, heard) for seen, heard in pairs for time in seen if 0.15 < time < SECONDS - 0.2]
     errors = [min((abs(time - click) for click in heard), default=SECONDS) * FRAME_RATE for time, heard in inside]

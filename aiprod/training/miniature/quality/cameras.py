@@ -10,8 +10,8 @@ from aiprod.training.miniature.judge.background import read_background
 from aiprod.training.miniature.judge.segmentation import downscale_frames
 from aiprod.training.miniature.quality.examiner import (
     Examiner,
-    Figures,
     JudgedVideo,
+    Metrics,
     average,
     generate_held_out,
     held_out_scenes,
@@ -22,12 +22,12 @@ from aiprod.training.miniature.world.scenes import CAMERAS, SceneMix
 PIPELINES = ("ti2vid_two_stages", "distilled")
 
 
-def measure_cameras(examiner: Examiner, *, count: int) -> tuple[Figures, list[JudgedVideo]]:
+def measure_cameras(examiner: Examiner, *, count: int) -> tuple[Metrics, list[JudgedVideo]]:
     """Make `count` videos with each pipeline, cycling through the camera moves. Return each pipeline's metrics, and all videos."""
-    figures = Figures()
+    figures = Metrics()
     all_samples = list[JudgedVideo]()
     for pipeline in PIPELINES:
-        clip_metrics, samples = list[Figures](), list[JudgedVideo]()
+        clip_metrics, samples = list[Metrics](), list[JudgedVideo]()
         for index, scene in enumerate(held_out_scenes(count, mix=SceneMix(patterns=1.0))):
             camera = list(CAMERAS)[(index + 1) % len(CAMERAS)]
             samples.append(examiner.ask(scene, index, pipeline=pipeline, camera=camera.replace(" ", "_")))
@@ -37,7 +37,7 @@ def measure_cameras(examiner: Examiner, *, count: int) -> tuple[Figures, list[Ju
     return figures, all_samples
 
 
-def measure_patterns(examiner: Examiner, *, count: int) -> tuple[Figures, list[JudgedVideo]]:
+def measure_patterns(examiner: Examiner, *, count: int) -> tuple[Metrics, list[JudgedVideo]]:
     """Make videos with patterned backgrounds and no `camera` field, and measure how often the camera stands still, as it should."""
     samples = generate_held_out(examiner, count=count, mix=SceneMix(patterns=1.0))
     return summarize(samples) | average([{"camera_still": background_shows_move(sample, "static")} for sample in samples]), samples

@@ -26,8 +26,8 @@ from aiprod.training.miniature.quality.examiner import (
     NUM_FRAMES,
     SIZE,
     Examiner,
-    Figures,
     JudgedVideo,
+    Metrics,
     average,
     encode_png,
     frames_psnr,
@@ -58,7 +58,7 @@ MAX_POSE_DISTANCE = 1.0  # max error of a correct pose's position
 MAX_POSE_ANGLE = math.radians(10)  # max error of a correct pose's angle
 
 
-def measure_paths(examiner: Examiner, *, count: int) -> Figures:
+def measure_paths(examiner: Examiner, *, count: int) -> Metrics:
     """Measure how far objects stray from a given path with the controls `flow` and `tracks`, and with none."""
     distances = defaultdict[str, list[float]](list)
     for index, prompted, truth in _contradicting_scenes(count, STRAIGHT_MOTION_MIX):
@@ -76,13 +76,13 @@ def measure_paths(examiner: Examiner, *, count: int) -> Figures:
     }
 
 
-def measure_controls(examiner: Examiner, *, count: int) -> tuple[Figures, list[JudgedVideo]]:
+def measure_controls(examiner: Examiner, *, count: int) -> tuple[Metrics, list[JudgedVideo]]:
     """Measure the controls of ROWS. Each is compared with a baseline: the video without the control, or for `detail` its input."""
-    figures = Figures()
+    figures = Metrics()
     samples = list[JudgedVideo]()
     for row, (control, mix) in ROWS.items():
         compare = COMPARISONS[control]
-        clips = list[Figures]()
+        clips = list[Metrics]()
         for index, prompted, truth in _contradicting_scenes(count, mix):
             sample = examiner.ask(prompted, index, control=control, **_reference_fields(examiner, control, truth))
             baseline = (

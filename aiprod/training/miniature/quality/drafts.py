@@ -15,8 +15,8 @@ import torch
 from aiprod.training.miniature.dataset import FRAME_RATE, render_clips
 from aiprod.training.miniature.quality.examiner import (
     Examiner,
-    Figures,
     JudgedVideo,
+    Metrics,
     average,
     held_out_caption,
     held_out_scenes,
@@ -55,7 +55,7 @@ class Trial:
     right: dict[str, float]  # for each way to choose a draft, the fraction of attributes that the chosen draft shows correctly
 
 
-def measure_best_of(examiner: Examiner, *, count: int) -> Figures:
+def measure_best_of(examiner: Examiner, *, count: int) -> Metrics:
     """Compare videos made from one draft with videos made from the best of DRAFTS, for the same prompts and seeds.
 
     Times are relative to the denoiser's time for one draft.
@@ -65,14 +65,14 @@ def measure_best_of(examiner: Examiner, *, count: int) -> Figures:
     def seconds(drafts: int, stage: str) -> float:
         return sum(trial.outcomes[drafts].seconds.get(stage, 0.0) for trial in trials)
 
-    def row(drafts: int) -> Figures:
+    def row(drafts: int) -> Metrics:
         making, scoring = (round(seconds(drafts, stage) / seconds(1, "denoiser"), 2) for stage in ("denoiser", "reward"))
         return summarize([trial.outcomes[drafts].sample for trial in trials]) | {"time": making, "reward_time": scoring}
 
     return {str(drafts): row(drafts) for drafts in (1, DRAFTS)}
 
 
-def measure_choices(examiner: Examiner, *, count: int) -> Figures:
+def measure_choices(examiner: Examiner, *, count: int) -> Metrics:
     """Compare ways to choose among the drafts, by the fraction of attributes that the chosen draft shows correctly.
 
     The ways are: any draft (the mean), the denoiser's own error, the reward model, and the truly best draft.
@@ -81,7 +81,7 @@ def measure_choices(examiner: Examiner, *, count: int) -> Figures:
 
 
 @torch.inference_mode()
-def measure_distances(examiner: Examiner, *, count: int) -> Figures:
+def measure_distances(examiner: Examiner, *, count: int) -> Metrics:
     """Return how far videos are from the true clips of their scenes, on the reward model's features. True clips give the scale."""
     head = cast(RewardHead, examiner.family.load("reward"))
     video = examiner.family.video
@@ -93,7 +93,7 @@ def measure_distances(examiner: Examiner, *, count: int) -> Figures:
         f"made from the best of {DRAFTS}": [trial.outcomes[DRAFTS].sample.frames for trial in _trials(examiner, count)],
     }
     truth = [head.read(clip).features for clip in rendered[:count]]
-    figures = Figures()
+    figures = Metrics()
     for name, clips in sets.items():
         frechet, perceptual = reward_distances([(true, head.read(clip).features) for true, clip in zip(truth, clips, strict=True)])
         figures[name] = {"clips": count, "frechet": round(frechet, 4), "perceptual": round(perceptual, 4)}

@@ -47,7 +47,7 @@ RECONSTRUCTION_CASES = {
     "128x128 patterns, cameras": (128, SceneMix(two_objects=0.5, patterns=1.0, cameras=0.5)),
 }
 
-Figures = dict[str, Any]  # metrics by name, possibly nested
+Metrics = dict[str, Any]  # metrics by name, possibly nested
 
 
 @dataclass(frozen=True)
@@ -109,7 +109,7 @@ def judge_clip(frames: UInt8[Tensor, "T H W 3"], caption: Caption) -> JudgedVide
     return JudgedVideo(caption, frames, right, legible, reading.refused)
 
 
-def summarize(samples: Sequence[JudgedVideo]) -> Figures:
+def summarize(samples: Sequence[JudgedVideo]) -> Metrics:
     """Summarize samples: the fraction of attributes that were right or legible, each and in all, and of clips without any mistake."""
     right = [sample.right for sample in samples]
     legible = [sample.legible for sample in samples]
@@ -133,21 +133,21 @@ def _fractions(clips: Sequence[Mapping[str, bool]]) -> dict[str, float]:
     return {slot: _fraction(clip[slot] for clip in clips if slot in clip) for slot in slots}
 
 
-def average(clips: Sequence[Mapping[str, float]], **others: Callable[[list[float]], float]) -> Figures:
+def average(clips: Sequence[Mapping[str, float]], **others: Callable[[list[float]], float]) -> Metrics:
     """Return the number of clips and the mean of each of their figures, or what `others` make of it, as in `lowest=min`."""
     found = {name: others.get(name, fmean)([clip[name] for clip in clips]) for name in clips[0]}
     return {"clips": len(clips), **{name: round(value, 4) for name, value in found.items()}}
 
 
-def measure_reconstruction(examiner: Examiner, *, count: int) -> Figures:
+def measure_reconstruction(examiner: Examiner, *, count: int) -> Metrics:
     """Encode and decode held-out clips: SSIM, PSNR (averaged over frames, then clips) and the fraction of attributes still legible.
 
     That fraction is the upper limit for generated clips, and SSIM does not reveal it: at 0.9775 a third of all attributes can be
     lost.
     """
-    figures = Figures()
+    figures = Metrics()
     for name, (size, mix) in RECONSTRUCTION_CASES.items():
-        clips, samples = list[Figures](), list[JudgedVideo]()
+        clips, samples = list[Metrics](), list[JudgedVideo]()
         for index, scene in enumerate(held_out_scenes(count, mix=mix)):
             clip = to_unit(render_clips([scene], num_frames=NUM_FRAMES, size=size))
             with torch.inference_mode():
@@ -163,10 +163,10 @@ def generate_held_out(examiner: Examiner, *, count: int, mix: SceneMix = SceneMi
     return [examiner.ask(scene, index, **fields) for index, scene in enumerate(held_out_scenes(count, mix=mix))]
 
 
-def measure_refinement(examiner: Examiner, *, count: int) -> Figures:
+def measure_refinement(examiner: Examiner, *, count: int) -> Metrics:
     """Compare a clip rendered at half size, upsampled and refined, with the true full-size render; and so its bicubic enlargement."""
     vae = examiner.vae
-    clips = list[Figures]()
+    clips = list[Metrics]()
     for index, scene in enumerate(held_out_scenes(count)):
         truth, half = (to_unit(render_clips([scene], num_frames=NUM_FRAMES, size=size)) for size in (SIZE, SIZE // 2))
         with torch.inference_mode():
@@ -188,9 +188,9 @@ def _refine(examiner: Examiner, scene: Scene, *, latents: Tensor, index: int) ->
     return examiner.stages["refiner"].run(Refine(prompt, doubled, video, sampling), NoProgress()).video
 
 
-def measure_image_to_video(examiner: Examiner, *, count: int) -> Figures:
+def measure_image_to_video(examiner: Examiner, *, count: int) -> Metrics:
     """Animate the first frame of a held-out clip: does the video start with that image, and move as the caption says?"""
-    clips = list[Figures]()
+    clips = list[Metrics]()
     for index, scene in enumerate(held_out_scenes(count)):
         first = render_clips([scene], num_frames=1, size=SIZE)[0]
         sample = examiner.ask(scene, index, image={"picture": InputImage(encode_png(first[0]))})

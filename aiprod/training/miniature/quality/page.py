@@ -4,7 +4,7 @@ import re
 from collections.abc import Callable
 from typing import Any
 
-Figures = dict[str, Any]  # metrics by name, possibly nested
+Metrics = dict[str, Any]  # metrics by name, possibly nested
 
 INTRODUCTION = """# Contact sheets of the miniature
 
@@ -189,7 +189,7 @@ CONTROLS = {
     "detail": {"unit": "dB of PSNR; without: what stage 1 sees of the reference, enlarged", "goal": "3 more"},
 }
 # The rows of a section by name, where there are several.
-ROWS: dict[str, Callable[[Figures], dict[Any, Figures]]] = {
+ROWS: dict[str, Callable[[Metrics], dict[Any, Metrics]]] = {
     "samplers": lambda figures: _by_steps(figures["samplers"]),
     "schedulers": lambda figures: _by_steps(figures["schedulers"]),
     "distances": lambda figures: figures,
@@ -218,7 +218,7 @@ def sheet_files(name: str) -> list[str]:
     return [f"{file}_{number}.png" for number in range(1, count + 1)] if name in SHEETS else []
 
 
-def render_tables(figures: Figures) -> str:
+def render_tables(figures: Metrics) -> str:
     """Write the sections that were measured."""
     measured = figures | {"following": {title: figures[name] for name, title in PROMPT_FOLLOWING_ROWS.items() if name in figures}}
     measured["still_camera"] = figures.get("patterns")
@@ -229,7 +229,7 @@ def render_tables(figures: Figures) -> str:
     return "\n".join(parts)
 
 
-def render_sheets(figures: Figures) -> str:
+def render_sheets(figures: Metrics) -> str:
     """Write the page with the contact sheets of what was measured."""
     parts = [INTRODUCTION]
     for name in [name for name in SHEETS if name in figures]:
@@ -238,18 +238,18 @@ def render_sheets(figures: Figures) -> str:
     return "\n".join(parts)
 
 
-def _section(name: str, figures: Figures) -> str:
+def _section(name: str, figures: Metrics) -> str:
     head, row = SECTIONS[name].rsplit("\n", 1)
     rows = ROWS[name](figures) if name in ROWS else {"": figures}
     lines = [row.format(name=each, **found) for each, found in rows.items()]
     return re.sub(r"(?<=\d)%", " %", "\n".join([head.format_map(figures), *lines, ""]))
 
 
-def _by_steps(figures: Figures) -> dict[tuple[str, str], Figures]:
+def _by_steps(figures: Metrics) -> dict[tuple[str, str], Metrics]:
     return {(name, steps): row for name, rows in figures.items() for steps, row in rows.items()}
 
 
-def _languages_by_score(languages: Figures) -> dict[float, Figures]:
+def _languages_by_score(languages: Metrics) -> dict[float, Metrics]:
     fractions = sorted({round(language["of_english"], 2) for language in languages.values()}, reverse=True)
     named = {code: f"{language['name']} ({code})" for code, language in languages.items()}
     return {
@@ -258,7 +258,7 @@ def _languages_by_score(languages: Figures) -> dict[float, Figures]:
     }
 
 
-def _by_attribute(english: Figures) -> str:
+def _by_attribute(english: Metrics) -> str:
     """Write how often each attribute was read in English clips."""
     rows = {"legible": english["legible_by_attribute"], "in clean clips": english["by_attribute"]}
     lines = [["English", *english["by_attribute"]], ["---"] * (1 + len(english["by_attribute"]))]

@@ -13,8 +13,8 @@ from aiprod.training.miniature.quality.examiner import (
     NUM_FRAMES,
     SIZE,
     Examiner,
-    Figures,
     JudgedVideo,
+    Metrics,
     average,
     encode_png,
     frames_psnr,
@@ -44,9 +44,9 @@ FLOW_MIXES = {
 }
 
 
-def measure_keyframes(examiner: Examiner, *, count: int) -> tuple[Figures, list[JudgedVideo]]:
+def measure_keyframes(examiner: Examiner, *, count: int) -> tuple[Metrics, list[JudgedVideo]]:
     """Generate videos from three true frames and the caption. Measure their PSNR at and between those frames, and their smoothness."""
-    clip_metrics, samples = list[Figures](), list[JudgedVideo]()
+    clip_metrics, samples = list[Metrics](), list[JudgedVideo]()
     for index, scene in enumerate(held_out_scenes(count)):
         truth = render_clips([scene], num_frames=NUM_FRAMES, size=SIZE)[0]
         given = [{"picture": InputImage(encode_png(truth[frame])), "frame": frame} for frame in KEYFRAMES]
@@ -67,12 +67,12 @@ def measure_keyframes(examiner: Examiner, *, count: int) -> tuple[Figures, list[
     return average(clip_metrics, lowest_at_a_keyframe=min, largest_step=median_high), samples
 
 
-def measure_canny(examiner: Examiner, *, count: int) -> tuple[Figures, list[JudgedVideo]]:
+def measure_canny(examiner: Examiner, *, count: int) -> tuple[Metrics, list[JudgedVideo]]:
     """Generate videos from a held-out clip's edges and caption. Measure whether they have those edges and the stated colours.
 
     Videos of the same prompts and seeds without the reference are measured for comparison.
     """
-    clips, samples = list[Figures](), list[JudgedVideo]()
+    clips, samples = list[Metrics](), list[JudgedVideo]()
     for index, scene in enumerate(held_out_scenes(count)):
         truth = render_clips([scene], num_frames=NUM_FRAMES, size=SIZE)
         sample = examiner.ask(scene, index, reference_video={"footage": Footage(encode_mp4(Frames(truth, FRAME_RATE)))})
@@ -89,12 +89,12 @@ def measure_canny(examiner: Examiner, *, count: int) -> tuple[Figures, list[Judg
     return average(clips), samples
 
 
-def flow_errors(examiner: Examiner, *, count: int) -> Figures:
+def flow_errors(examiner: Examiner, *, count: int) -> Metrics:
     """Estimate the optical flow of encoded held-out clips: its end-point error in pixels on things that move, and that of no motion."""
     return {name: _flow_error(examiner, mix=mix, count=count) for name, mix in FLOW_MIXES.items()}
 
 
-def _flow_error(examiner: Examiner, *, mix: SceneMix, count: int) -> Figures:
+def _flow_error(examiner: Examiner, *, mix: SceneMix, count: int) -> Metrics:
     errors, speeds = list[Tensor](), list[Tensor]()
     for scene in held_out_scenes(count, mix=mix):
         clip = render([scene], num_frames=NUM_FRAMES, height=SIZE, width=SIZE, frame_rate=FRAME_RATE)
@@ -107,13 +107,13 @@ def _flow_error(examiner: Examiner, *, mix: SceneMix, count: int) -> Figures:
     return {"clips": count, "error": round(torch.cat(errors).mean().item(), 3), "error_of_zero": round(torch.cat(speeds).mean().item(), 3)}
 
 
-def measure_chained(examiner: Examiner, *, count: int) -> tuple[Figures, list[JudgedVideo]]:
+def measure_chained(examiner: Examiner, *, count: int) -> tuple[Metrics, list[JudgedVideo]]:
     """Make videos of three chunks: is the change between frames at the joins like that elsewhere in the video?"""
     family = examiner.family
     window = family.chaining.window
     overlap = family.grid.frames_in(family.chaining.overlap)
     joins = [window - 1, 2 * window - overlap - 1]  # the steps from one chunk to the next
-    clips, samples = list[Figures](), list[JudgedVideo]()
+    clips, samples = list[Metrics](), list[JudgedVideo]()
     for index, scene in enumerate(held_out_scenes(count, mix=SceneMix(motions=LONG_MOTIONS))):
         samples.append(examiner.ask(scene, index, num_frames=LONG_VIDEO_FRAMES))
         steps = _frame_differences(samples[-1].frames)
@@ -133,7 +133,7 @@ UPSAMPLERS: dict[str, tuple[tuple[int, int, float], tuple[int, int, float]]] = {
 }
 
 
-def measure_upsamplers(examiner: Examiner, *, count: int) -> Figures:
+def measure_upsamplers(examiner: Examiner, *, count: int) -> Metrics:
     """Compare upsampled true clips with the true render at the new size or rate.
 
     The rival resamples decoded frames: bicubic in space, the mean of two neighbours in time. The ceiling is the true render, encoded and
@@ -143,10 +143,10 @@ def measure_upsamplers(examiner: Examiner, *, count: int) -> Figures:
 
 
 @torch.inference_mode()
-def _upsampled(examiner: Examiner, name: str, *, count: int) -> Figures:
+def _upsampled(examiner: Examiner, name: str, *, count: int) -> Metrics:
     vae = examiner.vae
     network = examiner.family.load(name)
-    clips = list[Figures]()
+    clips = list[Metrics]()
     for scene in held_out_scenes(count):
         shapes = UPSAMPLERS[name]
         given, truth = (to_unit(render_clips([scene], num_frames=frames, size=size, frame_rate=rate)) for size, frames, rate in shapes)

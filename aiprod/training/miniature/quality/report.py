@@ -25,8 +25,8 @@ from aiprod.training.miniature.quality.controls import measure_controls, measure
 from aiprod.training.miniature.quality.drafts import measure_best_of, measure_choices, measure_distances
 from aiprod.training.miniature.quality.examiner import (
     Examiner,
-    Figures,
     JudgedVideo,
+    Metrics,
     generate_held_out,
     measure_image_to_video,
     measure_reconstruction,
@@ -46,7 +46,7 @@ SHEET_FRAMES = 9  # frames of a video on its contact sheet
 DOCS = Path(__file__).parents[4] / "docs"
 
 
-def measure_prompt_following(examiner: Examiner, *, count: int, **fields: Any) -> tuple[Figures, list[JudgedVideo]]:
+def measure_prompt_following(examiner: Examiner, *, count: int, **fields: Any) -> tuple[Metrics, list[JudgedVideo]]:
     """Measure prompt following on `count` held-out scenes. `fields` are a mix of scenes, or fields of the requests."""
     samples = generate_held_out(examiner, count=count, **fields)
     return summarize(samples), samples
@@ -54,7 +54,7 @@ def measure_prompt_following(examiner: Examiner, *, count: int, **fields: Any) -
 
 # Each measure by name: (divisor, function). The function is run on `--count` / divisor clips, and returns metrics.
 # Some functions also return their videos, for contact sheets.
-MEASURES: dict[str, tuple[int, Callable[..., Figures | tuple[Figures, list[JudgedVideo]]]]] = {
+MEASURES: dict[str, tuple[int, Callable[..., Metrics | tuple[Metrics, list[JudgedVideo]]]]] = {
     "reconstruction": (1, measure_reconstruction),
     "english": (1, measure_prompt_following),
     "unseen_combinations": (2, partial(measure_prompt_following, mix=SceneMix(pairs="unseen"))),
@@ -113,7 +113,7 @@ def write_report(names: Iterable[str], *, count: int, folder: Path) -> None:
     record = folder / "quality.json"
     weights = digest_of_weights()
     images.mkdir(parents=True, exist_ok=True)
-    figures: Figures = json.loads(record.read_text()) if record.is_file() else {}
+    figures: Metrics = json.loads(record.read_text()) if record.is_file() else {}
     if figures.get("weights") != weights:
         figures = {"weights": weights}
     figures["date"] = datetime.now(UTC).date().isoformat()

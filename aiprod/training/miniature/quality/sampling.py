@@ -14,7 +14,7 @@ from aiprod.training.miniature.quality.examiner import (
     NUM_FRAMES,
     SIZE,
     Examiner,
-    Figures,
+    Metrics,
     held_out_caption,
     held_out_scenes,
     judge_clip,
@@ -95,7 +95,7 @@ class Drafts:
             self._latents[setup] = torch.cat([self._examiner.denoise(batch) for batch in batches])
         return self._latents[setup]
 
-    def judge(self, setup: Setup) -> Figures:
+    def judge(self, setup: Setup) -> Metrics:
         """Return the network calls of a draft, the fractions of right and legible attributes, and the saturation relative to
         true renders."""
         with torch.inference_mode():
@@ -108,7 +108,7 @@ class Drafts:
             "saturation": round(saturation(frames) / saturation(truth), 4),
         }
 
-    def compare(self, setup: Setup) -> Figures:
+    def compare(self, setup: Setup) -> Metrics:
         """Judge drafts, and measure their error: the root mean square distance from the reference, whose deviation is about 1."""
         errors = (self.latents(setup) - self.latents(self.reference)).square().mean(dim=(1, 2, 3, 4)).sqrt()
         return {"error": round(errors.mean().item(), 5), **self.judge(setup)}
@@ -124,10 +124,10 @@ def saturation(frames: UInt8[Tensor, "N F Y X 3"]) -> float:
     return float((frames.amax(dim=-1) - frames.amin(dim=-1)).float().mean())
 
 
-def sampler_table(examiner: Examiner, *, count: int) -> Figures:
+def sampler_table(examiner: Examiner, *, count: int) -> Metrics:
     """Compare the deterministic samplers at the numbers of steps whose network calls are closest to each budget."""
     drafts = Drafts(examiner, count=count)
-    rows = dict[str, Figures]()
+    rows = dict[str, Metrics]()
     for name in (name for name in EVALUATIONS_PER_STEP if name not in STOCHASTIC_SAMPLERS):
         setups = [Setup(drafts.guidance, steps, name) for steps in range(1, REFERENCE_STEPS + 1)]
         chosen = [min(setups, key=lambda setup, budget=budget: abs(drafts.network_calls(setup) - budget)) for budget in CALL_BUDGETS]
@@ -135,7 +135,7 @@ def sampler_table(examiner: Examiner, *, count: int) -> Figures:
     return {"clips": count, "samplers": rows}
 
 
-def schedule_table(examiner: Examiner, *, count: int) -> Figures:
+def schedule_table(examiner: Examiner, *, count: int) -> Metrics:
     """Compare the schedulers with the Euler sampler, in few steps and in the usual number."""
     drafts = Drafts(examiner, count=count)
     rows = {
@@ -145,14 +145,14 @@ def schedule_table(examiner: Examiner, *, count: int) -> Figures:
     return {"clips": count, "schedulers": rows}
 
 
-def guider_table(examiner: Examiner, *, count: int) -> Figures:
+def guider_table(examiner: Examiner, *, count: int) -> Metrics:
     """Compare kinds of guidance."""
     drafts = Drafts(examiner, count=count)
     rows = {name: drafts.judge(Setup(guidance, GUIDED_STEPS)) for name, guidance in GUIDERS.items()}
     return {"clips": count, "steps": GUIDED_STEPS, "settings": rows}
 
 
-def language_table(examiner: Examiner, *, count: int) -> Figures:
+def language_table(examiner: Examiner, *, count: int) -> Metrics:
     """Compare how well prompts are followed in every language: the same scenes and the same noise, described in that language.
 
     The drafts of the distilled model are judged: a hundred languages would take days at full size.

@@ -126,8 +126,8 @@ def test_a_held_out_clip_is_never_trained_whatever_else_changes(t5, tmp_path):
 def test_a_new_model_outlasts_a_lost_clip_a_bad_batch_a_damaged_checkpoint_and_other_settings(t5, tmp_path, monkeypatch):
     clips, folder = write_footage(tmp_path / "clips"), tmp_path / "run"
     steps = {part: {"steps": 6 if part == "simple" else 1, "batch": 2} for part in TRAINED}
-    wishes = quick_wishes(t5, tmp_path / "model") | steps | {"save_every_seconds": 1e-9, "sound": False}
-    train(clips, wishes, folder=folder, parts=("vae",))
+    user_settings = quick_wishes(t5, tmp_path / "model") | steps | {"save_every_seconds": 1e-9, "sound": False}
+    train(clips, user_settings, folder=folder, parts=("vae",))
     loss = FlowObjective.loss
 
     def kill_at_the_fourth(self, step):

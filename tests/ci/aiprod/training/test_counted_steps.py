@@ -85,8 +85,8 @@ def test_the_estimate_of_a_fine_tuning_is_that_of_a_counted_pass(case, tmp_path)
     save_model(HybridBackbone(config), tmp_path / "denoiser")
     family = replace(make_family("aiprod", weights=RANDOM_WEIGHTS), replaced_folders={"denoiser": tmp_path})
     video = VideoShape(97, 512, 768, 24.0)
-    wishes = {"data": "clips", "kind": "full", "device": "cuda", "precision": precision, "batch": 1, "checkpointing": False}
-    needs = estimate_run(make_recipe(wishes, family), family, [Clip(row=None, digest="", film=None, bucket=video)])
+    user_settings = {"data": "clips", "kind": "full", "device": "cuda", "precision": precision, "batch": 1, "checkpointing": False}
+    needs = estimate_run(make_recipe(user_settings, family), family, [Clip(row=None, digest="", info=None, bucket=video)])
     with as_on_a_gpu(), TrainingMeter() as meter:
         network = hooks_of(family).network(family, Placement(META, False, False, False))
         network.module.requires_grad_(True)

@@ -25,8 +25,8 @@ PAGE = Path(__file__).parents[4] / "docs/training/hardware.md"
 OWNER = {"card": "gtx1070", "time": "6 weeks"}
 
 
-def fitted(**wishes):
-    recipe = fit_recipe(new_recipe("specified", hours=150, threads=8, **wishes), None, wishes)
+def fitted(**user_settings):
+    recipe = fit_recipe(new_recipe("specified", hours=150, threads=8, **user_settings), None, user_settings)
     return recipe, estimate_needs(recipe, None, choose_target(recipe))
 
 
@@ -53,8 +53,8 @@ def test_without_a_time_the_size_and_the_steps_are_the_default_ones():
 
 
 def test_wishes_win_over_what_is_chosen():
-    wishes = {"size": {"width": 384, "height": 384}, "vae": {"steps": 77, "at_once": 2}, "offloaded": True, "precision": "float32"}
-    recipe, needs = fitted(card="h100", time="10 days", **wishes)
+    user_settings = {"size": {"width": 384, "height": 384}, "vae": {"steps": 77, "at_once": 2}, "offloaded": True, "precision": "float32"}
+    recipe, needs = fitted(card="h100", time="10 days", **user_settings)
     assert (recipe.size.width, recipe.size.height, recipe.offloaded, recipe.precision) == (384, 384, True, "float32")
     assert (recipe.parts["vae"].steps, recipe.parts["vae"].rows) == (77, 2)
     assert 0.98 < needs.seconds / parse_duration("10 days") <= 1
@@ -123,19 +123,19 @@ def test_the_manual_shows_the_plan_of_the_owners_gpu(tmp_path):
 def test_a_run_has_the_settings_of_its_plan_and_keeps_size_and_steps_when_it_goes_on(tmp_path, tmp_path_factory):
     clips, folder = write_footage(tmp_path / "clips"), tmp_path / "run"
     t5 = write_mt5(tmp_path_factory.mktemp("mt5"))
-    wishes = {"new_model": "tiny", "output": str(tmp_path / "model"), "text_encoder": str(t5), "size": SIZE}
-    wishes |= {"card": "gtx1070", "time": "10 min"}
+    user_settings = {"new_model": "tiny", "output": str(tmp_path / "model"), "text_encoder": str(t5), "size": SIZE}
+    user_settings |= {"card": "gtx1070", "time": "10 min"}
 
     def plan(source, **changes):
         return plan_model(source, changes, parts=(), folder=folder, watcher=Watching(), fit=fit_recipe)
 
-    first = plan(clips, **wishes)
+    first = plan(clips, **user_settings)
     assert first.recipe.parts["simple"].steps != first.recipe.sized.steps["simple"]
     (folder / "vae").mkdir(parents=True)
     record_run(first)
     write_checkpoint({"step": 1}, folder / "vae", after_step=0)
-    assert plan(clips, **wishes).recipe == plan(folder).recipe == first.recipe
-    assert plan(clips, **wishes | {"card": "h100"}).recipe.parts == first.recipe.parts
+    assert plan(clips, **user_settings).recipe == plan(folder).recipe == first.recipe
+    assert plan(clips, **user_settings | {"card": "h100"}).recipe.parts == first.recipe.parts
     with pytest.raises(InvalidRequestError, match="was begun with time 10 min"):
         plan(folder, time="2h")
 
@@ -147,8 +147,8 @@ def test_a_plan_is_one_json_document(tmp_path):
 
 
 def time_on_h100s(workers, *, threads):
-    wishes = {"card": "h100", "threads": threads}
-    recipe = fit_recipe(new_recipe("specified", hours=150, **wishes), None, wishes, workers=workers)
+    user_settings = {"card": "h100", "threads": threads}
+    recipe = fit_recipe(new_recipe("specified", hours=150, **user_settings), None, user_settings, workers=workers)
     return estimate_needs(recipe, None, choose_target(recipe, workers=workers)).time_left(recipe.trained_parts)
 
 

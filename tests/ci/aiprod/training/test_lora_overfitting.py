@@ -80,11 +80,11 @@ def test_a_request_with_the_lora_gets_the_clip(architecture, tmp_path):
     model, write_folder, fields = MODELS[architecture]
     write_folder(weights := tmp_path / "weights")
     write(tmp_path / "clips/street.mp4", real_frames("bikes", width=64, count=17), caption=CAPTION, samples=tone(0, 1.1))
-    wishes = {"model": model, "weights": str(weights), "name": architecture, "size": SIZE | {"frame_rate": 16}}
+    user_settings = {"model": model, "weights": str(weights), "name": architecture, "size": SIZE | {"frame_rate": 16}}
     if architecture != "aiprod":
-        wishes["stored_as"] = "float32"  # most CPUs are slow in BF16
+        user_settings["stored_as"] = "float32"  # most CPUs are slow in BF16
     learning = {"steps": 100, "batch": 1, "rank": 16, "learning_rate": 5e-3, "checkpointing": False}
-    run = plan_run(tmp_path / "clips", QUICK | wishes | learning, folder=tmp_path / "run", watcher=Quiet())
+    run = plan_run(tmp_path / "clips", QUICK | user_settings | learning, folder=tmp_path / "run", watcher=Quiet())
     train_run(run, watcher=Quiet())
 
     family = make_family(model, weights=str(weights), precision="float32")

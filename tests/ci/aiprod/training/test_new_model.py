@@ -160,13 +160,13 @@ def test_a_missing_estimator_is_refused_before_any_part_is_trained(footage, t5, 
 def test_the_design_of_a_begun_run_or_of_its_first_weights_cannot_change(made, footage, tmp_path):
     with pytest.raises(InvalidRequestError, match="was begun with design"):
         plan(made.run, {"design": {"skip": 0.9}}, folder=None)
-    wishes = {"new_model": "tiny", "output": str(tmp_path / "model"), "weights": str(made.model), "design": {"pixel_filter": False}}
+    user_settings = {"new_model": "tiny", "output": str(tmp_path / "model"), "weights": str(made.model), "design": {"pixel_filter": False}}
     with pytest.raises(InvalidRequestError, match="leave design out"):
-        plan(footage, wishes, folder=tmp_path / "run")
+        plan(footage, user_settings, folder=tmp_path / "run")
 
 
 def test_stage_2_may_change_its_steps_but_not_the_level_that_the_refiner_has_learnt(made):
-    assert plan(made.run, {"refinement_sigmas": [0.1, 0.07, 0.03, 0]}, folder=None).left == []
+    assert plan(made.run, {"refinement_sigmas": [0.1, 0.07, 0.03, 0]}, folder=None).parts_to_train == []
     with pytest.raises(InvalidRequestError, match="--part refiner --anew"):
         plan(made.run, {"refinement_sigmas": [0.8, 0.2, 0]}, folder=None)
 
@@ -176,8 +176,8 @@ def test_a_run_from_first_weights_keeps_their_stage_2_and_only_the_optional_lora
         shutil.copy(copied.model / "loras/canny.safetensors", copied.model / f"loras/{name}.safetensors")
     file = copied.model / "model.json"
     file.write_text(json.dumps(json.loads(file.read_text()) | {"refinement_sigmas": [0.7, 0.3, 0]}))
-    wishes = {"new_model": "tiny", "output": str(tmp_path / "second"), "weights": str(copied.model), "detail": {"steps": 1}}
-    second = plan(footage, wishes, folder=tmp_path / "second-run")
+    user_settings = {"new_model": "tiny", "output": str(tmp_path / "second"), "weights": str(copied.model), "detail": {"steps": 1}}
+    second = plan(footage, user_settings, folder=tmp_path / "second-run")
     second.folder.mkdir()
     training_of(second).begin(Watching())
     assert second.recipe.refinement_sigmas == (0.7, 0.3, 0)
@@ -231,11 +231,11 @@ def test_the_report_shows_held_out_clips_beside_videos_for_their_captions(made):
 
 @pytest.mark.parametrize("parts", [("compound",), pytest.param(tuple(TRAINED), marks=pytest.mark.slow)], ids=["once", "in every part"])
 def test_a_killed_run_goes_on_to_the_same_weights(parts, made, footage, t5, tmp_path):
-    wishes = quick_wishes(t5, tmp_path / "model") | {"save_every_seconds": 1e-9}
+    user_settings = quick_wishes(t5, tmp_path / "model") | {"save_every_seconds": 1e-9}
     chosen = ("vae", "denoiser") if len(parts) == 1 else ()
     for part in parts:
         with pytest.raises(Killed):
-            train(footage, wishes, folder=tmp_path / "run", parts=chosen, watcher=Watching(kills=PARTS[part].title))
+            train(footage, user_settings, folder=tmp_path / "run", parts=chosen, watcher=Watching(kills=PARTS[part].title))
     train(tmp_path / "run", {}, folder=None, parts=chosen, watcher=(watcher := Watching()))
     assert f"{PARTS[parts[-1]].title} resumes from step 1 of 2" in watcher.said
     resumed = weights_in(tmp_path / "model")
@@ -250,7 +250,7 @@ def test_a_finished_model_gets_a_tiny_decoder_only_when_it_is_named_and_then_ser
     (copied.run / "recipe.yaml").write_text(yaml.safe_dump(recipe))
     shutil.rmtree(copied.run / "tiny_decoder")
     (copied.model / "tiny_decoder.safetensors").unlink()
-    assert plan(copied.run, {}, folder=None).left == []
+    assert plan(copied.run, {}, folder=None).parts_to_train == []
     before = weights_in(copied.model)
     result = run("train", str(copied.run), "--part", "tiny-decoder", "--steps", "2")
     assert result.exit_code == 0 and "is ready" in result.stderr, result.output
@@ -267,7 +267,7 @@ def test_a_part_that_begins_anew_is_set_aside_and_the_model_stays_until_its_succ
     assert weights_in(copied.model) == before
     for name in ("upsampler", "refiner"):
         assert (copied.run / f"set-aside/1/{name}/weights/{name}.safetensors").read_bytes() == before[f"{name}.safetensors"]
-    assert plan(copied.run, {}, folder=None).left == ["refiner"]
+    assert plan(copied.run, {}, folder=None).parts_to_train == ["refiner"]
 
 
 def test_a_command_with_anew_that_is_repeated_after_a_crash_resumes(copied):
@@ -276,7 +276,7 @@ def test_a_command_with_anew_that_is_repeated_after_a_crash_resumes(copied):
 
     with pytest.raises(Killed):
         train_model(planned(), watcher=Watching(kills=PARTS["vocoder"].title))
-    assert (planned().left, planned().outdated) == (["vocoder"], [])
+    assert (planned().parts_to_train, planned().outdated) == (["vocoder"], [])
 
 
 def test_steps_for_a_group_begin_no_part_anew(made):
@@ -298,7 +298,7 @@ def test_parts_that_were_set_aside_can_be_copied_back(copied):
     assert {name for name, _ in weights_in(copied.model).items() ^ before.items()} == {"refiner.safetensors"}
     shutil.rmtree(copied.run / "refiner")
     shutil.copytree(copied.run / "set-aside/1", copied.run, dirs_exist_ok=True)
-    assert train(copied.run, {}, folder=None).left == []
+    assert train(copied.run, {}, folder=None).parts_to_train == []
     assert weights_in(copied.model) == before
 
 
@@ -336,14 +336,14 @@ def test_a_finished_model_goes_on_with_new_footage_from_all_of_its_weights(road,
     old, new = (load_file(folder / "vae.safetensors") for folder in (made.model, model))
     changed = {name.partition(".")[0] for name in old if not torch.equal(old[name], new[name])}
     assert changed == {"decoder", "filter"}  # both only decode, so the latents stay
-    assert plan(copied.run, {}, folder=None).left == []
+    assert plan(copied.run, {}, folder=None).parts_to_train == []
 
 
 @pytest.mark.slow
 def test_two_ranks_train_every_part_as_one_process_does(footage, t5, tmp_path):
     def planned(name):
-        wishes = quick_wishes(t5, tmp_path / name) | {part: {"batch": 2, "learning_rate": 1e-3} for part in TRAINED}
-        made = plan_model(footage, wishes, parts=(), folder=tmp_path / f"{name}-run", watcher=Watching(), workers=2)
+        user_settings = quick_wishes(t5, tmp_path / name) | {part: {"batch": 2, "learning_rate": 1e-3} for part in TRAINED}
+        made = plan_model(footage, user_settings, parts=(), folder=tmp_path / f"{name}-run", watcher=Watching(), workers=2)
         made.folder.mkdir()
         training_of(made).begin(Watching())
         return training_of(made)
@@ -357,7 +357,7 @@ def test_two_ranks_train_every_part_as_one_process_does(footage, t5, tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("wishes", "field", "way_out"),
+    ("user_settings", "field", "way_out"),
     [
         ({"steps": 1}, "vae.steps", "--part vae"),
         ({"refiner": {"learning_rate": 0.5}}, "refiner.learning_rate", "--part refiner"),
@@ -367,15 +367,15 @@ def test_two_ranks_train_every_part_as_one_process_does(footage, t5, tmp_path):
         ({"output": "second-model"}, "output", "another --folder"),
     ],
 )
-def test_other_settings_never_discard_a_trained_part_unasked(made, wishes, field, way_out):
+def test_other_settings_never_discard_a_trained_part_unasked(made, user_settings, field, way_out):
     with pytest.raises(InvalidRequestError, match=way_out) as caught:
-        plan(made.run, wishes, folder=None)
+        plan(made.run, user_settings, folder=None)
     assert caught.value.field == field
 
 
 def test_a_run_follows_its_moved_model_but_writes_into_no_other_folder(copied, tmp_path):
     moved = copied.model.rename(tmp_path / "moved")
-    assert plan(copied.run, {"output": str(moved)}, folder=None).left == []
+    assert plan(copied.run, {"output": str(moved)}, folder=None).parts_to_train == []
     (moved / "vae.safetensors").write_bytes(b"of another model")
     with pytest.raises(InvalidRequestError, match="is not empty"):
         plan(copied.run, {"output": str(moved)}, folder=None)
@@ -399,7 +399,7 @@ def test_what_a_killed_command_has_half_written_is_removed_and_in_no_runs_way(co
     link_all(progress.latest_weights(), progress.model)
     ModelFolder(copied.model, progress).install()
     assert list(tmp_path.rglob("*.partial")) == left[-1:]
-    assert plan(footage, quick_wishes(t5, tmp_path / "new"), folder=tmp_path / "new-run").left
+    assert plan(footage, quick_wishes(t5, tmp_path / "new"), folder=tmp_path / "new-run").parts_to_train
 
 
 @pytest.mark.parametrize("change", ["clip", "caption", "phase_share"])
@@ -409,10 +409,10 @@ def test_a_finished_model_is_not_ready_for_what_no_step_has_seen(change, made, f
         write(clips / "new.mp4", real_frames("bikes", count=18), caption="Another street", heard=False)
     for caption in clips.glob("*.txt") if change == "caption" else ():
         caption.write_text("A corrected caption")
-    wishes = {"data": str(clips)} | ({"phase_share": 0.9} if change == "phase_share" else {})
+    user_settings = {"data": str(clips)} | ({"phase_share": 0.9} if change == "phase_share" else {})
     with pytest.raises(InvalidRequestError, match=r"adding complex\.steps=4"):
-        plan(made.run, wishes, folder=None)
-    assert "complex" in plan(made.run, wishes | {"complex": {"steps": 4}}, folder=None).left
+        plan(made.run, user_settings, folder=None)
+    assert "complex" in plan(made.run, user_settings | {"complex": {"steps": 4}}, folder=None).parts_to_train
 
 
 def test_a_clip_that_was_trained_is_not_measured_as_held_out(made, tmp_path):
@@ -424,10 +424,10 @@ def test_a_clip_that_was_trained_is_not_measured_as_held_out(made, tmp_path):
 
 
 def test_a_trial_does_not_pass_for_the_model(made, footage):
-    wishes = {"new_model": "tiny", "output": str(made.model)}
-    assert plan(footage, wishes | {"steps": 2}, folder=made.run).left == []
+    user_settings = {"new_model": "tiny", "output": str(made.model)}
+    assert plan(footage, user_settings | {"steps": 2}, folder=made.run).parts_to_train == []
     with pytest.raises(InvalidRequestError, match="is a trial"):
-        plan(footage, wishes, folder=made.run)
+        plan(footage, user_settings, folder=made.run)
 
 
 def test_what_the_user_has_edited_or_added_stays_when_a_finished_run_is_repeated(copied):
@@ -453,20 +453,20 @@ def test_a_run_does_not_begin_among_the_users_folders_of_its_own_names(name, foo
 
 
 def test_a_start_that_saved_nothing_binds_no_later_command(footage, t5, tmp_path):
-    wishes = quick_wishes(t5, tmp_path / "model")
+    user_settings = quick_wishes(t5, tmp_path / "model")
     (folder := tmp_path / "run").mkdir()
-    record_run(plan(footage, wishes, folder=folder))
-    del wishes["steps"]
-    assert plan(footage, wishes, folder=folder).recipe.parts["vae"].steps == sizes.TINY.steps["vae"]
+    record_run(plan(footage, user_settings, folder=folder))
+    del user_settings["steps"]
+    assert plan(footage, user_settings, folder=folder).recipe.parts["vae"].steps == sizes.TINY.steps["vae"]
     with pytest.raises(InvalidRequestError, match="is not empty"):
-        plan(footage, wishes | {"output": str(footage)}, folder=folder)
+        plan(footage, user_settings | {"output": str(footage)}, folder=folder)
 
 
 def test_a_run_knows_its_clips_by_their_content(made, footage, tmp_path):
     moved = shutil.copytree(footage, tmp_path / "moved")
     for ending in ("mp4", "txt"):
         (moved / f"street-1.{ending}").rename(moved / f"a.{ending}")
-    assert plan(made.run, {"data": str(moved)}, folder=None).left == []
+    assert plan(made.run, {"data": str(moved)}, folder=None).parts_to_train == []
 
 
 @pytest.mark.parametrize(
@@ -505,9 +505,9 @@ def test_every_part_takes_steps_at_the_specified_widths_and_256_channels(footage
     stream = replace(whole.sound_stream, sound=replace(whole.sound_stream.sound, attention_blocks=2))
     shallow = replace(whole, backbone=replace(whole.backbone, attention_blocks=2, convolution_blocks=1), sound_stream=stream)
     monkeypatch.setitem(sizes.SIZES, "specified", shallow)
-    wishes = quick_wishes(t5, tmp_path / "model") | {"new_model": "specified", "size": SIZE | {"frame_rate": 16}}
-    wishes |= {"checkpointing": True, "offloaded": True} | {part: {"batch": 2, "at_once": 1} for part in TRAINED}
-    train(footage, wishes, folder=tmp_path / "run")
+    user_settings = quick_wishes(t5, tmp_path / "model") | {"new_model": "specified", "size": SIZE | {"frame_rate": 16}}
+    user_settings |= {"checkpointing": True, "offloaded": True} | {part: {"batch": 2, "at_once": 1} for part in TRAINED}
+    train(footage, user_settings, folder=tmp_path / "run")
     config = json.loads((tmp_path / "model/refiner.json").read_text())["config"]
     assert (config["width"], config["latent_channels"], config["patch"]) == (768, 256, 2)
     assert (tmp_path / "model/README.md").is_file()

@@ -30,9 +30,9 @@ from tests.support.aiprod.training.awkward import moving, tone, write
 from tests.support.aiprod.training.new_models import SIZE, Watching, real_frames
 
 
-def recipe_for(data, size="tiny", **wishes):
-    wishes = {"new_model": size, "data": str(data), "output": "model", "device": "cpu", "size": SIZE, "threads": 1, **wishes}
-    return apply_user_settings(default_fields(size, wishes), wishes, chosen=())
+def recipe_for(data, size="tiny", **user_settings):
+    user_settings = {"new_model": size, "data": str(data), "output": "model", "device": "cpu", "size": SIZE, "threads": 1, **user_settings}
+    return apply_user_settings(default_fields(size, user_settings), user_settings, chosen=())
 
 
 def some_spans(count):

@@ -18,13 +18,13 @@ WISHES = QUICK | {"steps": 1, "batch": 1, "learning_rate": 0.1}
 RUN = Path("runs/clips")
 
 
-def plan(source="clips", folder=None, **wishes):
-    given = {name: wish for name, wish in (WISHES | wishes).items() if wish is not None}
+def plan(source="clips", folder=None, **user_settings):
+    given = {name: wish for name, wish in (WISHES | user_settings).items() if wish is not None}
     return plan_run(Path(source), given, folder=folder, watcher=Quiet())
 
 
-def go_on(folder=RUN, **wishes):
-    return plan_run(folder, wishes, folder=None, watcher=Quiet())
+def go_on(folder=RUN, **user_settings):
+    return plan_run(folder, user_settings, folder=None, watcher=Quiet())
 
 
 def served():
@@ -79,10 +79,12 @@ def test_a_finished_run_needs_more_steps_for_what_none_has_seen(change, said):
     assert plan(steps=9).recipe.steps == 9
 
 
-@pytest.mark.parametrize(("wishes", "said"), [({"learning_rate": 0.2}, "learning_rate has changed"), ({"steps": None}, "without --steps")])
-def test_a_finished_run_does_not_pass_for_one_with_other_settings(wishes, said):
+@pytest.mark.parametrize(
+    ("user_settings", "said"), [({"learning_rate": 0.2}, "learning_rate has changed"), ({"steps": None}, "without --steps")]
+)
+def test_a_finished_run_does_not_pass_for_one_with_other_settings(user_settings, said):
     with pytest.raises(InvalidRequestError, match=said):
-        plan(**wishes)
+        plan(**user_settings)
 
 
 def test_a_command_for_a_lora_does_not_go_on_with_a_run_of_all_weights():

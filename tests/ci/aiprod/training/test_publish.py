@@ -89,8 +89,14 @@ def hub(monkeypatch: pytest.MonkeyPatch) -> Iterator[type[Hub]]:
 def test_a_lora_is_published_with_its_samples_and_the_licence_of_its_base(
     clips: Path, hub: type[Hub], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    wishes = QUICK | {"trigger": "zorb", "steps": 1, "batch": 1, "learning_rate": 0.1, "samples": {"count": 1, "pipeline": "distilled"}}
-    run = plan_run(clips, wishes, folder=tmp_path / "run", watcher=Quiet())
+    user_settings = QUICK | {
+        "trigger": "zorb",
+        "steps": 1,
+        "batch": 1,
+        "learning_rate": 0.1,
+        "samples": {"count": 1, "pipeline": "distilled"},
+    }
+    run = plan_run(clips, user_settings, folder=tmp_path / "run", watcher=Quiet())
     command = ["publish", str(run.folder), "--to", "me/zorb"]
     assert "is no run" in CliRunner().invoke(app, command).stderr
     file = train_run(run, watcher=Quiet())

@@ -22,7 +22,7 @@ FULL = {"kind": "full", "learning_rate": 1e-4, "steps": 3, "save_every_seconds":
 
 
 @pytest.mark.parametrize(
-    "wishes",
+    "user_settings",
     [
         pytest.param({"steps": 3}, id="lora"),
         pytest.param({"sharded": True, "steps": 2}, id="lora-on-sharded-weights", marks=pytest.mark.slow),
@@ -31,9 +31,9 @@ FULL = {"kind": "full", "learning_rate": 1e-4, "steps": 3, "save_every_seconds":
         pytest.param({"steps": 50}, id="50-steps", marks=pytest.mark.slow),
     ],
 )
-def test_two_ranks_do_what_one_process_does_with_all_clips_of_a_step(wishes: dict[str, Any], clips: Path, tmp_path: Path) -> None:
+def test_two_ranks_do_what_one_process_does_with_all_clips_of_a_step(user_settings: dict[str, Any], clips: Path, tmp_path: Path) -> None:
     alone, together = (
-        plan_run(clips, QUICK | {"trigger": "zorb", "batch": 3} | wishes, folder=tmp_path / name, watcher=Quiet())
+        plan_run(clips, QUICK | {"trigger": "zorb", "batch": 3} | user_settings, folder=tmp_path / name, watcher=Quiet())
         for name in ("one", "two")
     )
     result = train_run(alone, watcher=Quiet())

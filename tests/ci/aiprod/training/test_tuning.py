@@ -222,11 +222,11 @@ def saved_step(folder: Path) -> int:
 
 
 @pytest.mark.parametrize(
-    ("wishes", "name"),
+    ("user_settings", "name"),
     [({"data": "My clips (1)/"}, "My-clips-1"), ({"data": "a", "trigger": "two words"}, "two-words")],
 )
-def test_folders_and_triggers_with_spaces_name_a_lora(wishes: dict[str, Any], name: str) -> None:
-    assert make_recipe(wishes, make_family("miniature")).name == name
+def test_folders_and_triggers_with_spaces_name_a_lora(user_settings: dict[str, Any], name: str) -> None:
+    assert make_recipe(user_settings, make_family("miniature")).name == name
 
 
 @pytest.mark.slow
@@ -271,7 +271,7 @@ def test_a_run_that_is_killed_while_it_writes_its_weights_has_not_ended(tmp_path
 
 def test_one_side_of_the_size_can_be_chosen_alone() -> None:
     usual, shorter = (
-        make_recipe({"data": "clips"} | wishes, make_family("miniature")).size for wishes in ({}, {"size": {"num_frames": 9}})
+        make_recipe({"data": "clips"} | user_settings, make_family("miniature")).size for user_settings in ({}, {"size": {"num_frames": 9}})
     )
     assert shorter == usual.model_copy(update={"num_frames": 9}) != usual
 

@@ -122,7 +122,7 @@ def test_what_is_preserved_counts_as_much_as_hard_clips() -> None:
 
 def test_only_a_lora_with_a_trigger_preserves_other_prompts() -> None:
     family = make_family("miniature")
-    word, style = (make_recipe({"data": "clips"} | wishes, family) for wishes in ({"trigger": "zorb"}, {}))
+    word, style = (make_recipe({"data": "clips"} | user_settings, family) for user_settings in ({"trigger": "zorb"}, {}))
     assert word.preservation.share == 0.2 and len(word.preservation.prompts) > 20
     assert style.preservation.share == 0
     with pytest.raises(AiprodError, match="preservation is for a LoRA with a trigger"):

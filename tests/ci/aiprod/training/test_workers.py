@@ -49,8 +49,8 @@ def _own_cluster(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 @pytest.mark.cluster
 @pytest.mark.slow
 def test_a_run_ends_though_a_worker_is_killed(clips: Path, tmp_path: Path) -> None:
-    wishes = QUICK | {"trigger": "zorb", "steps": 60, "save_every_seconds": 0.1}
-    run = plan_run(clips, wishes, folder=tmp_path / "run", watcher=Quiet(), workers=2)
+    user_settings = QUICK | {"trigger": "zorb", "steps": 60, "save_every_seconds": 0.1}
+    run = plan_run(clips, user_settings, folder=tmp_path / "run", watcher=Quiet(), workers=2)
     watcher = Killer()
     file = finetune_on_workers(run, workers=2, watcher=watcher)
     assert file == tmp_path / "run/zorb.safetensors" and file.is_file()

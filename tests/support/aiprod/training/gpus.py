@@ -27,7 +27,7 @@ def pretend_gtx_1070(monkeypatch, *, free=7.4e9):
     pretend_gpu(monkeypatch, "NVIDIA GeForce GTX 1070", free=free, capability=(6, 1))
 
 
-def new_recipe(new_model, *, at_once=None, optional=(), **wishes):
+def new_recipe(new_model, *, at_once=None, optional=(), **user_settings):
     """Return the recipe of a size for a GPU, before it is fitted."""
     fields = default_fields(new_model, {"device": "cuda"}) | {"new_model": new_model, "data": "clips", "output": "model"}
-    return apply_user_settings(fields, {part: {"at_once": at_once} for part in (*REQUIRED, *optional)} | wishes, chosen=())
+    return apply_user_settings(fields, {part: {"at_once": at_once} for part in (*REQUIRED, *optional)} | user_settings, chosen=())

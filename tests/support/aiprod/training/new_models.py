@@ -59,12 +59,12 @@ class Watching:
         yield watch
 
 
-def plan(source, wishes, *, folder, parts=()):
-    return plan_model(source, wishes, parts=parts, folder=folder, watcher=Watching())
+def plan(source, user_settings, *, folder, parts=()):
+    return plan_model(source, user_settings, parts=parts, folder=folder, watcher=Watching())
 
 
-def train(source, wishes, *, folder, parts=(), watcher=None):
-    run = plan(source, wishes, folder=folder, parts=parts)
+def train(source, user_settings, *, folder, parts=(), watcher=None):
+    run = plan(source, user_settings, folder=folder, parts=parts)
     run.folder.mkdir(parents=True, exist_ok=True)
     train_model(run, watcher=watcher or Watching())
     return run

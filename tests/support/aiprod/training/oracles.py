@@ -184,12 +184,12 @@ def cached(folder, **tensors):
     return file
 
 
-def tuning_recipe(family, **wishes):
+def tuning_recipe(family, **user_settings):
     usual = {"data": "clips", "device": "cpu", "precision": "float32", "steps": 8, "batch": 2, "caption_dropout": 0}
-    return make_recipe(usual | wishes, family)
+    return make_recipe(usual | user_settings, family)
 
 
-def tuning(folder, error=0.0, *, clean=LATENTS[:1], mask=None, asked=None, audio_error=None, **wishes):
+def tuning(folder, error=0.0, *, clean=LATENTS[:1], mask=None, asked=None, audio_error=None, **user_settings):
     """The LoRA trainer's objective on copies of a clip. The list `asked` gets the noisy latents and their levels.
 
     With `audio_error`, the clip has audio.
@@ -206,7 +206,7 @@ def tuning(folder, error=0.0, *, clean=LATENTS[:1], mask=None, asked=None, audio
     family = make_family("aiprod", weights=str(folder))
     audio = noise(1, family.grid.audio_tokens_of(VIDEO), CHANNELS, seed=106)
     heard = None if audio_error is None else cached(folder, latents=audio)
-    recipe = tuning_recipe(family, **wishes)
+    recipe = tuning_recipe(family, **user_settings)
     weights = None if mask is None else cached(folder, weights=mask)
     example = Example("clip", "a ball", VIDEO, cached(folder, latents=clean), mask=weights, audio=heard)
     prompts = {"a ball": cached(folder, embeds=torch.ones(1, 1, 1), mask=torch.ones(1, 1, dtype=torch.bool))}

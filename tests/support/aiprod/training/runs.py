@@ -38,8 +38,8 @@ class Quiet:
         yield watch
 
 
-def planned(clips: Path, folder: Path, **wishes: Any) -> Run:
-    return plan_run(clips, QUICK | {"trigger": "zorb"} | wishes, folder=folder, watcher=Quiet())
+def planned(clips: Path, folder: Path, **user_settings: Any) -> Run:
+    return plan_run(clips, QUICK | {"trigger": "zorb"} | user_settings, folder=folder, watcher=Quiet())
 
 
 def run_train(*arguments: str) -> Result:

@@ -71,9 +71,9 @@ def caption(clips, tmp_path, monkeypatch):
     return tmp_path / "clips/0.txt"
 
 
-def start(source, **wishes):
+def start(source, **user_settings):
     """Plan a run, write what it writes before its first step, and return its captions."""
-    run = plan_run(Path(source), wishes, folder=RUN, watcher=Quiet())
+    run = plan_run(Path(source), user_settings, folder=RUN, watcher=Quiet())
     write_recipe(run.recipe, run.folder)
     record_clips(run.clips, run.folder)
     return [clip.row.caption for clip in run.used]
@@ -110,8 +110,8 @@ def test_a_run_goes_on_without_a_clip_that_it_has_left_out_before(caption):
 def test_a_new_model_reads_its_captions_in_the_named_encoding(caption):
     caption.write_bytes(CAT.encode("windows-1257"))
     size = {"width": 64, "height": 64, "num_frames": 17}
-    wishes = {"new_model": "tiny", "data": "clips", "output": "model", "size": size, "device": "cpu"}
-    recipe = apply_user_settings(default_fields("tiny", wishes), wishes, chosen=())
+    user_settings = {"new_model": "tiny", "data": "clips", "output": "model", "size": size, "device": "cpu"}
+    recipe = apply_user_settings(default_fields("tiny", user_settings), user_settings, chosen=())
     with pytest.raises(InvalidRequestError, match=r"0\.txt.*--encoding"):
         check_footage(recipe, Quiet())
     footage = check_footage(recipe.model_copy(update={"encoding": "windows-1257"}), Quiet())

@@ -20,8 +20,8 @@ def begin(run):
     record_clips(run.clips, run.folder)
 
 
-def go_on(folder, **wishes):
-    return plan_run(folder, wishes, folder=None, watcher=Quiet())
+def go_on(folder, **user_settings):
+    return plan_run(folder, user_settings, folder=None, watcher=Quiet())
 
 
 @pytest.fixture(scope="module")
@@ -30,11 +30,11 @@ def film(tmp_path_factory):
     return write(tmp_path_factory.mktemp("film") / "a.mp4", moving(160), heard=False)
 
 
-@pytest.mark.parametrize("wishes", [{}, {"kind": "full"}, {"size": {"num_frames": 65}}])
-def test_a_clip_that_would_be_mostly_unseen_is_refused_unless_its_beginning_is_asked_for(wishes, film, tmp_path):
+@pytest.mark.parametrize("user_settings", [{}, {"kind": "full"}, {"size": {"num_frames": 65}}])
+def test_a_clip_that_would_be_mostly_unseen_is_refused_unless_its_beginning_is_asked_for(user_settings, film, tmp_path):
     with pytest.raises(InvalidRequestError, match=r"a.mp4.* of 10.0 s.*aiprod data split .*--longest.*long_clips=beginning"):
-        plan_run(film, wishes, folder=tmp_path, watcher=Quiet())
-    assert plan_run(film, wishes | {"long_clips": "beginning"}, folder=tmp_path, watcher=Quiet()).used
+        plan_run(film, user_settings, folder=tmp_path, watcher=Quiet())
+    assert plan_run(film, user_settings | {"long_clips": "beginning"}, folder=tmp_path, watcher=Quiet()).used
 
 
 def test_the_miniature_takes_clips_as_long_as_splitting_makes_them(tmp_path):

@@ -35,17 +35,17 @@ def home(clips, tmp_path, monkeypatch):
     return tmp_path / "home"
 
 
-def plan(source="clips", **wishes):
-    return plan_run(Path(source), QUICK | {"trigger": "zorb"} | wishes, folder=RUN, watcher=Quiet())
+def plan(source="clips", **user_settings):
+    return plan_run(Path(source), QUICK | {"trigger": "zorb"} | user_settings, folder=RUN, watcher=Quiet())
 
 
-def go_on(folder, **wishes):
-    return plan_run(folder, wishes, folder=None, watcher=Quiet())
+def go_on(folder, **user_settings):
+    return plan_run(folder, user_settings, folder=None, watcher=Quiet())
 
 
-def begin(**wishes):
+def begin(**user_settings):
     """Write what a run writes before its first step, and return what it is trained on."""
-    run = plan(**wishes)
+    run = plan(**user_settings)
     write_recipe(run.recipe, run.folder)
     record_clips(run.clips, run.folder)
     return trained_on(run)

@@ -83,8 +83,8 @@ def learnt(file):
     return torch.cat([up.flatten().float() for key, up in sorted(load_file(file).items()) if "lora_B" in key])
 
 
-def as_settings(wishes):
-    return [f"{name}={json.dumps(value)}" for name, value in wishes.items()]
+def as_settings(user_settings):
+    return [f"{name}={json.dumps(value)}" for name, value in user_settings.items()]
 
 
 @pytest.mark.parametrize("kind", slow_but(KINDS, "wan-2.2-5b"))
@@ -152,9 +152,9 @@ def test_a_pair_that_is_stopped_in_each_of_its_halves_ends_with_the_same_bytes(p
 
 @pytest.mark.slow
 def test_a_process_that_is_killed_leaves_what_the_next_one_needs(clips, folder_of, tmp_path):
-    wishes = {"steps": 30, "save_every_seconds": 1e-6, "stored_as": "float8", "weights": str(folder_of("wan-2.2-5b"))}
-    whole = train_run(plan_run(clips, QUICK | wishes, folder=tmp_path / "whole", watcher=Quiet()), watcher=Quiet())
-    words = ["train", str(clips), "--folder", str(tmp_path / "run"), *as_settings(QUICK | wishes)]
+    user_settings = {"steps": 30, "save_every_seconds": 1e-6, "stored_as": "float8", "weights": str(folder_of("wan-2.2-5b"))}
+    whole = train_run(plan_run(clips, QUICK | user_settings, folder=tmp_path / "whole", watcher=Quiet()), watcher=Quiet())
+    words = ["train", str(clips), "--folder", str(tmp_path / "run"), *as_settings(QUICK | user_settings)]
     with subprocess.Popen([sys.executable, "-c", "from aiprod.cli.main import app; app()", *words]) as process:
         while process.poll() is None and not (tmp_path / "run/checkpoint.pt").is_file():
             time.sleep(0.01)
@@ -167,8 +167,8 @@ def test_a_process_that_is_killed_leaves_what_the_next_one_needs(clips, folder_o
 @pytest.mark.parametrize("sharded", [False, True])
 def test_two_ranks_train_the_pair_that_one_process_does(sharded, clips, folder_of, tmp_path):
     """In bfloat16, beside which Wan keeps some weights in float32."""
-    wishes = {"batch": 2, "steps": 1, "sharded": sharded, "stored_as": "bfloat16"}
-    alone, together = (planned(clips, folder_of("wan-2.2-a14b"), tmp_path / name, **wishes) for name in ("alone", "together"))
+    user_settings = {"batch": 2, "steps": 1, "sharded": sharded, "stored_as": "bfloat16"}
+    alone, together = (planned(clips, folder_of("wan-2.2-a14b"), tmp_path / name, **user_settings) for name in ("alone", "together"))
     train_run(alone, watcher=Quiet())
     train_together(together, meeting=tmp_path / "meeting")
     for one, other in zip(alone.results, together.results, strict=True):
@@ -195,10 +195,10 @@ def test_a_request_names_a_pair_by_one_name(pair):
 
 @pytest.mark.parametrize("by_one_name", [False, True])
 def test_a_pair_begins_with_a_pair_and_one_half_can_be_trained_alone(by_one_name, pair, clips, folder_of, tmp_path):
-    wishes = {name: value for name, value in QUICK.items() if name != "rank"} | {"weights": str(folder_of("wan-2.2-a14b"))}
+    user_settings = {name: value for name, value in QUICK.items() if name != "rank"} | {"weights": str(folder_of("wan-2.2-a14b"))}
     begins = "pair" if by_one_name else [str(pair.results[0]), "pair_low_noise"]
-    wishes |= {"from_lora": begins, "transformer": "low", "steps": 1, "learning_rate": 1e-9}
-    file = train_run(plan_run(clips, wishes, folder=tmp_path, watcher=Quiet()), watcher=Quiet())
+    user_settings |= {"from_lora": begins, "transformer": "low", "steps": 1, "learning_rate": 1e-9}
+    file = train_run(plan_run(clips, user_settings, folder=tmp_path, watcher=Quiet()), watcher=Quiet())
     assert list(tmp_path.glob("*.safetensors")) == [file] and file.stem == "zorb_low_noise"
     torch.testing.assert_close(load_file(file), load_file(pair.results[1]))
 
@@ -210,9 +210,9 @@ def test_a_run_begins_with_a_lora_of_musubi_tuner_and_keeps_its_layers_rank_and_
     theirs = tmp_path / "theirs.safetensors"
     save_file({f"{layer}.lora_down.weight": down, f"{layer}.lora_up.weight": up, f"{layer}.alpha": torch.tensor(1.0)}, theirs)
     begin = {"from_lora": str(theirs), "steps": 1, "learning_rate": 1e-9}
-    for wishes, said in (({}, "has rank 4, and rank is 2"), ({"layers": "text"}, "add picture to layers")):
+    for user_settings, said in (({}, "has rank 4, and rank is 2"), ({"layers": "text"}, "add picture to layers")):
         with pytest.raises(AiprodError, match=said):
-            planned(clips, folder_of("wan-2.1-i2v"), tmp_path / "run", **begin, **wishes)
+            planned(clips, folder_of("wan-2.1-i2v"), tmp_path / "run", **begin, **user_settings)
     ours = load_file(train_run(planned(clips, folder_of("wan-2.1-i2v"), tmp_path / "run", **begin, rank=6), watcher=Quiet()))
     a, b = (ours[f"diffusion_model.blocks.1.cross_attn.k_img.lora_{factor}.weight"].float() for factor in "AB")
     torch.testing.assert_close(b @ a, up @ down / 4, rtol=0, atol=5e-3)  # float16
@@ -372,8 +372,8 @@ def test_each_gpu_gets_a_way_to_train_the_published_sizes(name, folder_of, tmp_p
     write(tmp_path / "clips/a.mp4", moving(82, height=video.height, width=video.width), heard=False)
     found = {}
     for memory in PRESETS[name]:
-        wishes = {"model": name, "weights": str(weights), "device": "cuda", "memory": memory}
-        run = plan_run(tmp_path / "clips", wishes, folder=tmp_path / "run", watcher=Quiet())
+        user_settings = {"model": name, "weights": str(weights), "device": "cuda", "memory": memory}
+        run = plan_run(tmp_path / "clips", user_settings, folder=tmp_path / "run", watcher=Quiet())
         assert run.needs.memory <= memory * 1e9
         found[memory] = (run.recipe.stored_as, run.recipe.offloaded, run.used[0].bucket.num_frames)
     assert found == PRESETS[name]

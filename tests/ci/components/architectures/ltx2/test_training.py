@@ -125,12 +125,12 @@ def test_small_gpus_have_the_weights_in_float8_or_in_main_memory(
 
 
 @pytest.mark.parametrize(
-    ("wishes", "said"),
+    ("user_settings", "said"),
     [({"kind": "full", "fetched": True, "sharded": True}, "without sharding"), ({"trained_as": "bfloat16"}, "trained_as is for --full")],
 )
-def test_a_way_to_keep_weights_that_does_not_suit_the_run_is_refused(wishes: dict[str, Any], said: str, folder_of: FolderOf) -> None:
+def test_a_way_to_keep_weights_that_does_not_suit_the_run_is_refused(user_settings: dict[str, Any], said: str, folder_of: FolderOf) -> None:
     with pytest.raises(AiprodError, match=said):
-        make_recipe({"data": "clips", **wishes}, family_of(folder_of("2.3")))
+        make_recipe({"data": "clips", **user_settings}, family_of(folder_of("2.3")))
 
 
 @cache

@@ -43,8 +43,8 @@ def plan(folder_of: FolderOf, tmp_path_factory: pytest.TempPathFactory) -> Itera
     write(place / "clips/quiet/muted.mp4", moving(17))
     usual = TINY | {"weights": str(folder_of("2.3")), "batch": 2, "save_every_seconds": 1e-6, "preservation": {"prompts": []}}
 
-    def planned(folder: Path, clips: str = "clips", **wishes: Any) -> Run:
-        return plan_run(place / clips, usual | wishes, folder=folder, watcher=Quiet())
+    def planned(folder: Path, clips: str = "clips", **user_settings: Any) -> Run:
+        return plan_run(place / clips, usual | user_settings, folder=folder, watcher=Quiet())
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("XDG_CACHE_HOME", str(place / "cache"))
@@ -61,7 +61,7 @@ def cached(plan: Planner, tmp_path_factory: pytest.TempPathFactory) -> Cached:
 
 
 @pytest.mark.parametrize(
-    ("wishes", "layers"),
+    ("user_settings", "layers"),
     [
         ({}, OF_VIDEO | OF_AUDIO | {"audio_to_video_attn", "video_to_audio_attn"}),
         ({"layers": "video"}, OF_VIDEO),
@@ -70,8 +70,8 @@ def cached(plan: Planner, tmp_path_factory: pytest.TempPathFactory) -> Cached:
     ],
 )
 @pytest.mark.slow
-def test_every_layer_of_a_group_learns(wishes: dict[str, Any], layers: set[str], plan: Planner, tmp_path: Path) -> None:
-    factors = read_lora(train_run(plan(tmp_path, **wishes), watcher=Quiet())).factors
+def test_every_layer_of_a_group_learns(user_settings: dict[str, Any], layers: set[str], plan: Planner, tmp_path: Path) -> None:
+    factors = read_lora(train_run(plan(tmp_path, **user_settings), watcher=Quiet())).factors
     assert {name.split(".")[2] for name in factors} == layers
     assert [name for name, pair in factors.items() if "gate" in name or not pair.up.any()] == []
 
@@ -95,12 +95,12 @@ def test_a_run_on_all_weights_keeps_small_updates(plan: Planner, tmp_path: Path)
 
 @pytest.mark.slow
 def test_a_run_whose_recipe_does_not_name_trained_as_goes_on_in_bfloat16(plan: Planner, tmp_path: Path) -> None:
-    wishes: dict[str, Any] = {"kind": "full", "stored_as": None, "steps": 2}
+    user_settings: dict[str, Any] = {"kind": "full", "stored_as": None, "steps": 2}
     with pytest.raises(Killed):
-        train_run(plan(tmp_path, trained_as="bfloat16", **wishes), watcher=Quiet(1))
+        train_run(plan(tmp_path, trained_as="bfloat16", **user_settings), watcher=Quiet(1))
     recipe = tmp_path / "recipe.yaml"
     recipe.write_text(re.sub(r"trained_as: .*\n", "", recipe.read_text()))
-    (file,) = train_run(plan(tmp_path, **wishes), watcher=Quiet()).glob("transformer/*.safetensors")
+    (file,) = train_run(plan(tmp_path, **user_settings), watcher=Quiet()).glob("transformer/*.safetensors")
     assert load_file(file)["proj_out.weight"].dtype == torch.bfloat16
 
 
@@ -148,7 +148,7 @@ def test_a_run_whose_recipe_does_not_name_audio_goes_on_without_it(plan: Planner
 
 
 @pytest.mark.parametrize(
-    ("wishes", "said"),
+    ("user_settings", "said"),
     [
         ({"clips": "clips/quiet", "sound": True}, "no clip has audio to train"),
         ({"clips": "clips/quiet", "layers": "both"}, "no clip has audio to train"),
@@ -156,9 +156,9 @@ def test_a_run_whose_recipe_does_not_name_audio_goes_on_without_it(plan: Planner
         ({"sound": False, "layers": "both"}, "learn nothing with sound=false; choose layers=video"),
     ],
 )
-def test_audio_that_cannot_be_learnt_is_refused(wishes: dict[str, Any], said: str, plan: Planner, tmp_path: Path) -> None:
+def test_audio_that_cannot_be_learnt_is_refused(user_settings: dict[str, Any], said: str, plan: Planner, tmp_path: Path) -> None:
     with pytest.raises(AiprodError, match=said):
-        plan(tmp_path, **wishes)
+        plan(tmp_path, **user_settings)
 
 
 @pytest.mark.slow

@@ -42,8 +42,8 @@ def write_clips(folder, starts, *, frames=FRAMES):
     return folder
 
 
-def planned(clips, weights, folder, **wishes):
-    return plan_run(clips, QUICK | {"weights": str(weights)} | wishes, folder=folder, watcher=Quiet())
+def planned(clips, weights, folder, **user_settings):
+    return plan_run(clips, QUICK | {"weights": str(weights)} | user_settings, folder=folder, watcher=Quiet())
 
 
 def encoded(run):
