@@ -20,7 +20,7 @@ from aiprod_components.models.depth_model import load_depth_model
 from aiprod_components.models.pose_model import load_pose_model
 from aiprod_components.stage_table import VAE_STAGES
 from aiprod_components.stages import make_stage, stages_of
-from aiprod_components.stages.base import FinishingStage, Progress, Stage, Unfinished, finish_in_this_thread
+from aiprod_components.stages.base import FinishingStage, Progress, Stage, UnfinishedResult, finish_in_this_thread
 from aiprod_components.stages.gpu_check import check_gpu
 from aiprod_components.stages.vae_memory import budget_of_replica, total_memory
 from deployments.replica.execution.output_queue import OutputFinishers
@@ -89,7 +89,7 @@ class DeviceStages:
         if self._gpu.is_cpu or not isinstance(stage, FinishingStage):
             return stage.run(call, progress)
         made = stage.compute(call, progress)
-        is_streamed = isinstance(made, Unfinished) and isinstance(made.pieces, Iterator)
+        is_streamed = isinstance(made, UnfinishedResult) and isinstance(made.pieces, Iterator)
         return self._finishers.hand_over(made) if is_streamed else finish_in_this_thread(made)
 
     def _make(self, name: str) -> Stage[Any, Any]:

@@ -11,7 +11,7 @@ from aiprod_components.calls import Guidance, Pass, Projection
 
 
 @dataclass(frozen=True)
-class Guided:
+class GuidedEstimate:
     """Holds the guided estimate of the clean latents.
 
     `momentum` is the running sum of guidance that adaptive projected guidance (APG) carries to the next step; None
@@ -22,7 +22,7 @@ class Guided:
     momentum: Float[Tensor, "B *shape"] | None
 
 
-def combine(guidance: Guidance, denoised: Mapping[Pass, Tensor], *, momentum: Tensor | None, free: Tensor | None = None) -> Guided:
+def combine(guidance: Guidance, denoised: Mapping[Pass, Tensor], *, momentum: Tensor | None, free: Tensor | None = None) -> GuidedEstimate:
     """Move the conditional estimate away from the other passes' estimates, separately for each sample of the batch.
 
     `denoised` has each pass's estimate of the clean latents: "conditional" with the prompt, "unconditional" with the
@@ -36,7 +36,7 @@ def combine(guidance: Guidance, denoised: Mapping[Pass, Tensor], *, momentum: Te
     """
     conditional = denoised["conditional"]
     if len(denoised) == 1:
-        return Guided(conditional, momentum)
+        return GuidedEstimate(conditional, momentum)
     mask = None if free is None else free.to(conditional.dtype).expand_as(conditional)
     result = conditional
     if "unconditional" in denoised:
@@ -51,7 +51,7 @@ def combine(guidance: Guidance, denoised: Mapping[Pass, Tensor], *, momentum: Te
         result = result + guidance.stg_scale * (conditional - denoised["perturbed"])
     if "isolated" in denoised:
         result = result + (guidance.modality_scale - 1) * (conditional - denoised["isolated"])
-    return Guided(rescale_to_std(result, like=conditional, rescale=guidance.rescale, mask=mask), momentum)
+    return GuidedEstimate(rescale_to_std(result, like=conditional, rescale=guidance.rescale, mask=mask), momentum)
 
 
 def limit_rms(

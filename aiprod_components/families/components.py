@@ -45,15 +45,15 @@ class Component:
             return NetworkDescription({} if self.config is None else asdict(self.config), {})
         return NetworkDescription(asdict(self._config_in(name, folder)), shapes_in(folder / f"{name}.safetensors"))
 
-    def load(self, name: str, folder: Path | None, *, narrowed: "Layers | None" = None) -> "nn.Module":
-        """Load the network for inference. `narrowed` is passed on to `load_model`.
+    def load(self, name: str, folder: Path | None, *, bfloat16_layers: "Layers | None" = None) -> "nn.Module":
+        """Load the network for inference. `bfloat16_layers` is passed on to `load_model`.
 
         Raises CheckpointError naming the file and the fix.
         """
         from aiprod_components.models.aiprod_v2.builder import load_network, random_network
 
         if folder is not None:
-            return load_network(self.config_class, folder / name, narrowed=narrowed)
+            return load_network(self.config_class, folder / name, bfloat16_layers=bfloat16_layers)
         if self.config is None:
             raise CheckpointError(f"the family has no random form of {name}; name a folder of weights")
         return random_network(self.config)

@@ -11,27 +11,27 @@ from einops import rearrange
 from jaxtyping import Float, Int
 from torch import Tensor
 
-from aiprod_components.kernels.fused import Noise, fused
+from aiprod_components.kernels.fused import DrawRandom, fused
 
 Heads = Float[Tensor, "B N H D"]  # batch x tokens x heads x head width
 
-KEYS = 64  # the size of a key block; a block with fewer keys is padded
+KEY_BLOCK = 64  # the size of a key block; a block with fewer keys is padded
 HEAD_WIDTH = 128  # head width of the trial inputs, as in Wan
 
 
 # The `_*_trial` functions build the arguments on which the Triton kernel is checked against `attend_blocks` (see
 # `fused.py`). `noise` returns a random tensor of the given shape. `tokens` sets the batch size here, because a check
 # compares samples along that dimension, and only batch rows are independent of each other.
-def _padded_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
+def _padded_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
     """Return a case with three padded key blocks of 64, 4 and 48 keys. Each query block attends to two of them."""
-    q, k, v = (noise(tokens, 3 * KEYS, 1, HEAD_WIDTH) for _ in range(3))
-    return q, k, v, noise(tokens, 1, 3, 3).topk(2).indices, torch.tensor([KEYS, 4, 48], device=q.device), KEYS
+    q, k, v = (noise(tokens, 3 * KEY_BLOCK, 1, HEAD_WIDTH) for _ in range(3))
+    return q, k, v, noise(tokens, 1, 3, 3).topk(2).indices, torch.tensor([KEY_BLOCK, 4, 48], device=q.device), KEY_BLOCK
 
 
-def _cut_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
+def _cut_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
     """Return a case whose token count is no multiple of the block size, so that the last blocks have only 9 tokens."""
-    q, k, v = (noise(tokens, 2 * KEYS + 9, 2, HEAD_WIDTH) for _ in range(3))
-    return q, k, v, noise(tokens, 2, 2, 3).topk(2).indices, torch.tensor([KEYS, KEYS, 9], device=q.device), 2 * KEYS
+    q, k, v = (noise(tokens, 2 * KEY_BLOCK + 9, 2, HEAD_WIDTH) for _ in range(3))
+    return q, k, v, noise(tokens, 2, 2, 3).topk(2).indices, torch.tensor([KEY_BLOCK, KEY_BLOCK, 9], device=q.device), 2 * KEY_BLOCK
 
 
 @fused("triton_block_attention", _padded_trial, _cut_trial)
@@ -43,8 +43,8 @@ def attend_blocks(q: Heads, k: Heads, v: Heads, chosen: Int[Tensor, "B H M C"], 
     shorter than the others.
     """
     rows, tokens, heads, _ = q.shape
-    q, k, v = _as_blocks(q, queries), _as_blocks(k, KEYS), _as_blocks(v, KEYS)
-    is_key = torch.arange(KEYS, device=q.device) < sizes[:, None]
+    q, k, v = _as_blocks(q, queries), _as_blocks(k, KEY_BLOCK), _as_blocks(v, KEY_BLOCK)
+    is_key = torch.arange(KEY_BLOCK, device=q.device) < sizes[:, None]
     row = torch.arange(rows, device=q.device)[:, None, None, None]
     head = torch.arange(heads, device=q.device)[:, None, None]
 

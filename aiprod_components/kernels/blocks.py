@@ -17,7 +17,7 @@ from einops import rearrange
 from jaxtyping import Float
 from torch import Tensor
 
-from aiprod_components.kernels.fused import Noise, fused
+from aiprod_components.kernels.fused import DrawRandom, fused
 
 Rotation = tuple[Tensor, Tensor]  # cosines and sines, B x 1 x tokens x half a head's width
 Hidden = Float[Tensor, "B N W"]  # batch x tokens x width
@@ -30,31 +30,31 @@ HEAD_WIDTH = 64
 WIDTH = HEADS * HEAD_WIDTH
 
 
-def _modulated_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
+def _modulated_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
     return noise(2, tokens, WIDTH) + 1, *noise(2, 2, 2, WIDTH).unbind(dim=2)
 
 
-def _sum_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
+def _sum_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
     return noise(2, tokens, WIDTH) + 1, noise(2, 1, WIDTH), noise(2, tokens, WIDTH)
 
 
-def _added_and_normed_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
+def _added_and_normed_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
     return *_sum_trial(noise, tokens), noise(WIDTH), noise(WIDTH)
 
 
-def _added_and_modulated_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
+def _added_and_modulated_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
     return *_sum_trial(noise, tokens), *noise(2, 2, 2, WIDTH).unbind(dim=2)
 
 
-def _ended_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
+def _block_end_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
     return noise(2, tokens, WIDTH), *_sum_trial(noise, tokens), 0.9
 
 
-def _heads_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
+def _heads_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
     return noise(2, tokens, HEADS, HEAD_WIDTH), noise(HEAD_WIDTH).float()
 
 
-def _rotated_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
+def _rotated_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
     qkv = rearrange(noise(2, tokens, 3, HEADS, HEAD_WIDTH), "b n three h d -> three b h n d")
     angles = noise(2, 1, tokens, HEAD_WIDTH // 2).float()
     return qkv[:2], noise(2, HEAD_WIDTH).float(), (angles.cos(), angles.sin())
@@ -95,7 +95,7 @@ def added_and_modulated(
     return total, modulated.plain(total, shift, scale, dtype)
 
 
-@fused(TRITON_MODULE, _ended_trial)
+@fused(TRITON_MODULE, _block_end_trial)
 def ended(x: Hidden, h: Hidden, gate: ByGroup, update: Hidden, skip: float) -> Hidden:
     """Finish a block: return `h + gate * update`, with the block's input `x`, which is part of `h`, weighted by `skip`."""
     return torch.add(_added(h, gate, update), x, alpha=skip - 1)

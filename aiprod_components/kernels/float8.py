@@ -1,6 +1,6 @@
 """Quantize weights to FP8 with one scale per row, and provide the layers that compute with them.
 
-A layer either dequantizes ("widens") its weight for each call, or also quantizes ("narrows") its input and multiplies in FP8.
+A layer either dequantizes its weight for each call, or quantizes its input too (with the kernel `narrow`) and multiplies in FP8.
 """
 
 from functools import cache
@@ -33,13 +33,13 @@ VALUES_AT_ONCE = 2**20  # values quantized at a time, so that no whole weight is
 def quantize_weight(weight: Tensor) -> tuple[Tensor, Tensor]:
     """Quantize a weight to FP8. Return it with one scale per output channel, shaped to broadcast over it."""
     rows = weight.detach().flatten(start_dim=1)
-    narrowed = rows.new_empty(rows.shape, dtype=FP8_DTYPE)
+    quantized = rows.new_empty(rows.shape, dtype=FP8_DTYPE)
     scale = rows.new_empty((len(rows), 1), dtype=torch.float32)
     if not weight.is_meta:
         for part in split_rows(rows, numbers=VALUES_AT_ONCE):
             scale[part], _ = find_scales(rows[part])
-            narrowed[part] = rows[part] / scale[part]
-    return narrowed.view(weight.shape), scale.view(-1, *[1] * (weight.ndim - 1))
+            quantized[part] = rows[part] / scale[part]
+    return quantized.view(weight.shape), scale.view(-1, *[1] * (weight.ndim - 1))
 
 
 def dequantize_weight(weight: Tensor, scale: Tensor, dtype: torch.dtype) -> Tensor:
@@ -132,14 +132,14 @@ class Float8Linear(nn.Linear):
         return made.reshape(*input.shape[:-1], self.out_features)
 
 
-class WidenedLinear(Float8Linear):
+class DequantizingLinear(Float8Linear):
     """A linear layer whose weight is stored in FP8, and dequantized for each call."""
 
     def forward(self, input: Tensor) -> Tensor:
         return F.linear(input, dequantize_weight(self.weight, self.scale, self._dtype), self.bias)
 
 
-class WidenedConv3d(nn.Conv3d):
+class DequantizingConv3d(nn.Conv3d):
     """A zero-padded convolution whose weight is stored in FP8, and dequantized for each call."""
 
     scale: Tensor

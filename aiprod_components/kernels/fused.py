@@ -23,8 +23,8 @@ logger = logging.getLogger(__name__)
 
 P = ParamSpec("P")
 R = TypeVar("R")
-Noise = Callable[..., Tensor]  # returns random numbers of the given sizes, on the device and in the dtype being checked
-Trial = Callable[[Noise, int], tuple[Any, ...]]  # builds a kernel's test arguments from a `Noise` and a number of tokens
+DrawRandom = Callable[..., Tensor]  # returns random numbers of the given sizes, on the device and in the dtype being checked
+Trial = Callable[[DrawRandom, int], tuple[Any, ...]]  # builds a kernel's test arguments from a `DrawRandom` and a number of tokens
 
 TRITON_DEVICE_TYPES = ("cuda",)  # device types on which Triton is used
 MIN_COMPUTE_CAPABILITY = 7  # minimum compute capability, as in PyTorch's compiler; a GTX 1070 has 6.1

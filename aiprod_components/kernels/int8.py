@@ -46,5 +46,5 @@ class Int8Linear(QuantizedLinear):
         super().__init__(layer, codes=torch.empty(layer.weight.shape, dtype=torch.int8, device="meta"))
         self._group = group
 
-    def widen(self, dtype: torch.dtype) -> Float[Tensor, "M K"]:
+    def dequantize(self, dtype: torch.dtype) -> Float[Tensor, "M K"]:
         return dequantize_int8(self.weight, self.scale.to(self.weight.device), group=self._group, dtype=dtype)

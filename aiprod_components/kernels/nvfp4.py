@@ -57,7 +57,7 @@ class Nvfp4Linear(QuantizedLinear):
         self.register_parameter("block_scale", nn.Parameter(codes.new_empty(rows, columns // BLOCK), requires_grad=False))
         self.register_buffer("column_scale", codes.new_empty(columns, dtype=torch.float32) if scales_columns else None)
 
-    def widen(self, dtype: torch.dtype) -> Float[Tensor, "M K"]:
+    def dequantize(self, dtype: torch.dtype) -> Float[Tensor, "M K"]:
         device = self.weight.device
         column_scale = None if self.column_scale is None else self.column_scale.to(device)
         return dequantize_nvfp4(self.weight, self.scale.to(device), self.block_scale, column_scale, dtype=dtype)

@@ -25,9 +25,9 @@ class QuantizedLinear(nn.Linear):
         self.register_buffer("scale", codes.new_empty(len(codes), 1, dtype=torch.float32))
         self.train(layer.training)
 
-    def widen(self, dtype: torch.dtype) -> Float[Tensor, "M K"]:
+    def dequantize(self, dtype: torch.dtype) -> Float[Tensor, "M K"]:
         """Return the dequantized weight on the device of its codes. Scales may be elsewhere: offloading leaves buffers on the GPU."""
         raise NotImplementedError
 
     def forward(self, input: Tensor) -> Tensor:
-        return F.linear(input, self.widen(self._dtype), self.bias)
+        return F.linear(input, self.dequantize(self._dtype), self.bias)

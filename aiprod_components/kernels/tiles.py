@@ -1,6 +1,6 @@
 """Reorder tokens into the tiles of Video Sparse Attention (VSA) for `block_attention`, and restore the order of its result.
 
-A tile is a small box of neighbouring video tokens, and is one block of the block-sparse attention. It has `KEYS`
+A tile is a small box of neighbouring video tokens, and is one block of the block-sparse attention. It has `KEY_BLOCK`
 slots; a tile at the video's edge may leave some empty. VSA adds two results: the "exact" attention between tokens,
 and the "coarse" attention between the tiles' means. Each kernel here passes over the tokens once.
 """
@@ -11,25 +11,25 @@ import torch
 from jaxtyping import Float, Int
 from torch import Tensor
 
-from aiprod_components.kernels.block_attention import HEAD_WIDTH, KEYS, Heads
-from aiprod_components.kernels.fused import Noise, fused
+from aiprod_components.kernels.block_attention import HEAD_WIDTH, KEY_BLOCK, Heads
+from aiprod_components.kernels.fused import DrawRandom, fused
 
-Tiled = Float[Tensor, "B P H D"]  # tokens in tile order, with `KEYS` slots for each tile
+Tiled = Float[Tensor, "B P H D"]  # tokens in tile order, with `KEY_BLOCK` slots for each tile
 TileMeans = Float[Tensor, "B H M D"]  # batch x heads x tiles x head width
 
-TRIAL_SIZES = (KEYS, 4, 9)  # tokens in each tile of the trial inputs
+TRIAL_SIZES = (KEY_BLOCK, 4, 9)  # tokens in each tile of the trial inputs
 
 
 # The `_*_trial` functions build the arguments on which the Triton kernels are checked (see `fused.py`). They have 3
 # heads, and shuffle the tokens by taking every fifth index. As in `block_attention`, `tokens` sets the batch size.
-def _gathering_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
+def _gathering_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
     x = noise(tokens, sum(TRIAL_SIZES), 3, HEAD_WIDTH)
-    members = 5 * torch.arange(KEYS * len(TRIAL_SIZES), device=x.device) % x.shape[1]
+    members = 5 * torch.arange(KEY_BLOCK * len(TRIAL_SIZES), device=x.device) % x.shape[1]
     return x, members, torch.tensor(TRIAL_SIZES, device=x.device)
 
 
-def _add_coarse_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
-    exact = noise(tokens, KEYS * len(TRIAL_SIZES), 3, HEAD_WIDTH)
+def _add_coarse_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
+    exact = noise(tokens, KEY_BLOCK * len(TRIAL_SIZES), 3, HEAD_WIDTH)
     slots = 5 * torch.arange(sum(TRIAL_SIZES), device=exact.device) % exact.shape[1]
     return exact, noise(tokens, 3, len(TRIAL_SIZES), HEAD_WIDTH), noise(tokens, len(slots), 3, HEAD_WIDTH), slots
 
@@ -40,12 +40,12 @@ def gather_tiles(x: Heads, members: Int[Tensor, " P"], sizes: Int[Tensor, " M"])
 
     `members` gives the token index for each slot. Only the first `sizes` slots of a tile are used; the others get zeros.
     """
-    is_empty = torch.arange(KEYS, device=x.device) >= sizes[:, None]
-    tiles = x.index_select(1, members).unflatten(1, (-1, KEYS)).masked_fill_(is_empty[:, :, None, None], 0)
+    is_empty = torch.arange(KEY_BLOCK, device=x.device) >= sizes[:, None]
+    tiles = x.index_select(1, members).unflatten(1, (-1, KEY_BLOCK)).masked_fill_(is_empty[:, :, None, None], 0)
     return tiles.flatten(1, 2), tiles.sum(dim=2, dtype=torch.float32).transpose(1, 2) / sizes[:, None]
 
 
 @fused("triton_tiles", _add_coarse_trial)
 def add_coarse(exact: Tiled, coarse: TileMeans, gate: Heads, slots: Int[Tensor, " N"]) -> Heads:
     """Return, in token order, the `exact` result in each token's slot plus its tile's `coarse` result times its gate."""
-    return exact.index_select(1, slots).addcmul_(coarse.transpose(1, 2).index_select(1, slots // KEYS), gate)
+    return exact.index_select(1, slots).addcmul_(coarse.transpose(1, 2).index_select(1, slots // KEY_BLOCK), gate)

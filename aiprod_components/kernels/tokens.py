@@ -16,7 +16,7 @@ import torch.nn.functional as F
 from jaxtyping import Float, Int
 from torch import Tensor
 
-from aiprod_components.kernels.fused import Noise, fused
+from aiprod_components.kernels.fused import DrawRandom, fused
 
 Tokens = Float[Tensor, "B N W"]  # batch x tokens x width
 ByGroup = Float[Tensor, "#B _ W"]  # batch (or 1) x groups x width
@@ -47,20 +47,20 @@ class Angles(NamedTuple):
     is_interleaved: bool  # whether a channel is rotated with its neighbour, rather than with the channel half a head away
 
 
-def _norm_trial(kind: Any, noise: Noise, tokens: int) -> tuple[Any, ...]:
+def _norm_trial(kind: Any, noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
     shift, scale = noise(2, 2, 2, WIDTH).unbind(dim=2)
     return noise(2, tokens, WIDTH) + 1, Norm(kind, 1e-6, noise(WIDTH), shift, scale)
 
 
-def _add_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
+def _add_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
     return noise(2, tokens, WIDTH), noise(2, tokens, WIDTH), noise(2, 1, WIDTH)
 
 
-def _add_norm_trial(kind: Any, noise: Noise, tokens: int) -> tuple[Any, ...]:
+def _add_norm_trial(kind: Any, noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
     return *_add_trial(noise, tokens), _norm_trial(kind, noise, tokens)[1]
 
 
-def _numbered_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
+def _numbered_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
     """Return arguments for `add_and_normalize` in which `groups` assigns the tokens to three groups."""
     x, update, _ = _add_trial(noise, tokens)
     gate, shift, scale = noise(1, 3, 3, WIDTH).unbind(dim=2)
@@ -68,22 +68,22 @@ def _numbered_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
     return x, update, gate, Norm("rms", 1e-6, noise(WIDTH), shift, scale), groups
 
 
-def _rotation_trial(noise: Noise, tokens: int, *, is_interleaved: bool) -> tuple[Any, ...]:
+def _rotation_trial(noise: DrawRandom, tokens: int, *, is_interleaved: bool) -> tuple[Any, ...]:
     sizes = (1, tokens, 1) if is_interleaved else (2, tokens, HEADS)
     angles = noise(*sizes, HEAD_WIDTH // 2).float()
     return noise(2, tokens, WIDTH), noise(WIDTH), 1e-6, Angles(angles.cos(), angles.sin(), is_interleaved)
 
 
-def _heads_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
+def _heads_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
     angles = noise(tokens, 3 * HEAD_WIDTH // 8).float()
     return noise(2, tokens, HEADS, HEAD_WIDTH), noise(HEAD_WIDTH), 1e-6, angles.cos(), angles.sin()
 
 
-def _swiglu_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
+def _swiglu_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
     return (noise(2, tokens, 2 * WIDTH),)
 
 
-def _gate_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
+def _gate_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
     return noise(2, tokens, HEADS, HEAD_WIDTH), noise(2, tokens, HEADS)
 
 

@@ -11,14 +11,14 @@ import triton  # pyright: ignore[reportMissingImports]  # optional
 import triton.language as tl  # pyright: ignore[reportMissingImports]
 from torch import Tensor
 
-from aiprod_components.kernels.block_attention import KEYS
+from aiprod_components.kernels.block_attention import KEY_BLOCK
 
 MIN_WIDTH = 16  # the smallest dimension that Triton's matmul accepts
 QUERIES_OF_A_WARP = 16  # queries per warp; a program gets as many warps as its query block needs
 
 
 # `q`, `k`, `v` and `out` are batch x `tokens` x `heads` x `WIDTH`. There are `blocks` query blocks of `QUERIES`
-# tokens. For each, `chosen` has the indices of `count` key blocks. A key block has room for `KEYS` keys, and `sizes`
+# tokens. For each, `chosen` has the indices of `count` key blocks. A key block has room for `KEY_BLOCK` keys, and `sizes`
 # says how many it has. `PADDED` is the head width, rounded up to a size that Triton's matmul accepts.
 @triton.jit(do_not_specialize=["tokens", "heads", "blocks", "count"])
 def _attend_blocks(
@@ -36,7 +36,7 @@ def _attend_blocks(
     WIDTH: tl.constexpr,
     PADDED: tl.constexpr,
     QUERIES: tl.constexpr,
-    KEYS: tl.constexpr,
+    KEY_BLOCK: tl.constexpr,
     PRECISION: tl.constexpr,
 ):
     program = tl.program_id(0).to(tl.int64)  # indexes (batch row, head, query block), in the order of `chosen`
@@ -47,7 +47,7 @@ def _attend_blocks(
     stride = heads * WIDTH
     at = tl.arange(0, PADDED)[None, :]  # channel indices
     query = tl.arange(0, QUERIES)[:, None]
-    key = tl.arange(0, KEYS)
+    key = tl.arange(0, KEY_BLOCK)
 
     # The offsets of this program's queries, and the mask of those that exist.
     own = start + first_query * stride + (query * stride + at)
@@ -61,7 +61,7 @@ def _attend_blocks(
         block = tl.load(chosen + program * count + number)
         is_key = key < tl.load(sizes + block)
         # The offsets of this block's keys and values, and the mask of those that exist.
-        seen = start + block * KEYS * stride + (key[:, None] * stride + at)
+        seen = start + block * KEY_BLOCK * stride + (key[:, None] * stride + at)
         is_seen = is_key[:, None] & (at < WIDTH)
         keys = tl.load(k + seen, mask=is_seen, other=0.0)
         scores = tl.dot(queries, tl.trans(keys), input_precision=PRECISION) * scale
@@ -89,7 +89,7 @@ def attend_blocks(q: Tensor, k: Tensor, v: Tensor, chosen: Tensor, sizes: Tensor
         WIDTH=width,
         PADDED=max(triton.next_power_of_2(width), MIN_WIDTH),
         QUERIES=queries,
-        KEYS=KEYS,
+        KEY_BLOCK=KEY_BLOCK,
         PRECISION="tf32x3" if is_wide else None,  # plain TF32 keeps only 10 bits
         num_warps=queries // QUERIES_OF_A_WARP,
         num_stages=1 if is_wide else 3,  # each holds keys and values in shared memory

@@ -10,43 +10,45 @@ import triton  # pyright: ignore[reportMissingImports]  # optional
 import triton.language as tl  # pyright: ignore[reportMissingImports]
 from torch import Tensor
 
-from aiprod_components.kernels.block_attention import KEYS
+from aiprod_components.kernels.block_attention import KEY_BLOCK
 
 TILE_CHANNELS = 128  # channels that one program of `_gather_tiles` computes
 TOKEN_CHANNELS = 1024  # channels that one program of `_add_coarse` computes
 
 
-# There are `count` tiles of `KEYS` slots. `members` has the token index for each slot, and `sizes` the number of used
+# There are `count` tiles of `KEY_BLOCK` slots. `members` has the token index for each slot, and `sizes` the number of used
 # slots in each tile. `row_step` and `token_step` are the strides of `x` between batch rows and between tokens.
 @triton.jit(do_not_specialize=["count"])
-def _gather_tiles(x, row_step, token_step, members, sizes, tiles, means, count, width, KEYS: tl.constexpr, CHANNELS: tl.constexpr):
+def _gather_tiles(x, row_step, token_step, members, sizes, tiles, means, count, width, KEY_BLOCK: tl.constexpr, CHANNELS: tl.constexpr):
     """Copy a tile's tokens into its slots, and store their mean."""
     program = tl.program_id(0).to(tl.int64)  # indexes (batch row, tile)
     tile = program % count
     channels = tl.program_id(1) * CHANNELS + tl.arange(0, CHANNELS)
     inside = channels < width
-    slot = tl.arange(0, KEYS)
+    slot = tl.arange(0, KEY_BLOCK)
     size = tl.load(sizes + tile)
-    tokens = tl.load(members + tile * KEYS + slot)
+    tokens = tl.load(members + tile * KEY_BLOCK + slot)
     at = program // count * row_step + tokens[:, None] * token_step + channels[None, :]
     values = tl.load(x + at, mask=(slot < size)[:, None] & inside[None, :], other=0.0)
-    tl.store(tiles + (program * KEYS + slot[:, None]) * width + channels[None, :], values, mask=inside[None, :])
+    tl.store(tiles + (program * KEY_BLOCK + slot[:, None]) * width + channels[None, :], values, mask=inside[None, :])
     tl.store(means + program * width + channels, tl.sum(values.to(tl.float32), axis=0) / size.to(tl.float32), mask=inside)
 
 
 # `exact` is the attention between tokens, in tile order, and `coarse` the attention between the tiles' means. `slots`
 # has each token's position in tile order. `row_step` and `token_step` are the strides of `gate`.
 @triton.jit(do_not_specialize=["tokens", "count"])
-def _add_coarse(exact, coarse, gate, row_step, token_step, slots, out, tokens, count, width, KEYS: tl.constexpr, CHANNELS: tl.constexpr):
+def _add_coarse(
+    exact, coarse, gate, row_step, token_step, slots, out, tokens, count, width, KEY_BLOCK: tl.constexpr, CHANNELS: tl.constexpr
+):
     """Add its tile's gated coarse result to a token's exact result."""
     program = tl.program_id(0).to(tl.int64)  # indexes (batch row, token)
     row = program // tokens
     token = program % tokens
     channels = tl.program_id(1) * CHANNELS + tl.arange(0, CHANNELS)
     inside = channels < width
-    slot = row * count * KEYS + tl.load(slots + token)
+    slot = row * count * KEY_BLOCK + tl.load(slots + token)
     own = tl.load(exact + slot * width + channels, mask=inside).to(tl.float32)
-    of_tile = tl.load(coarse + slot // KEYS * width + channels, mask=inside).to(tl.float32)
+    of_tile = tl.load(coarse + slot // KEY_BLOCK * width + channels, mask=inside).to(tl.float32)
     gates = tl.load(gate + row * row_step + token * token_step + channels, mask=inside).to(tl.float32)
     tl.store(out + program * width + channels, own + of_tile * gates, mask=inside)
 
@@ -57,7 +59,7 @@ def gather_tiles(x: Tensor, members: Tensor, sizes: Tensor) -> tuple[Tensor, Ten
     tiles = x.new_empty((rows, len(members), heads, head))
     means = x.new_empty((rows, len(sizes), heads, head), dtype=torch.float32)
     launch: Any = _gather_tiles[(rows * len(sizes), triton.cdiv(width, TILE_CHANNELS))]
-    launch(*_with_steps(x), members.contiguous(), sizes.contiguous(), tiles, means, len(sizes), width, KEYS, TILE_CHANNELS)
+    launch(*_with_steps(x), members.contiguous(), sizes.contiguous(), tiles, means, len(sizes), width, KEY_BLOCK, TILE_CHANNELS)
     return tiles, means.transpose(1, 2)
 
 
@@ -68,7 +70,7 @@ def add_coarse(exact: Tensor, coarse: Tensor, gate: Tensor, slots: Tensor) -> Te
     launch: Any = _add_coarse[(rows * tokens, triton.cdiv(width, TOKEN_CHANNELS))]
     launch(
         *(exact.contiguous(), coarse.transpose(1, 2).contiguous(), *_with_steps(gate), slots.contiguous(), out),
-        *(tokens, coarse.shape[2], width, KEYS, TOKEN_CHANNELS),
+        *(tokens, coarse.shape[2], width, KEY_BLOCK, TOKEN_CHANNELS),
     )
     return out
 

@@ -11,17 +11,17 @@ import torch.nn.functional as F
 from jaxtyping import Float
 from torch import Tensor
 
-from aiprod_components.kernels.fused import Noise, fused
+from aiprod_components.kernels.fused import DrawRandom, fused
 
 MIN_NORM = 1e-12  # lower bound of the norm, as in `F.normalize`
 TRIAL_WIDTH = 96  # channels of the trial inputs, which have 4 new and 2 past frames of `tokens` x 3 pixels
 
 
-def _activation_trial(noise: Noise, tokens: int) -> tuple[Tensor, ...]:
+def _activation_trial(noise: DrawRandom, tokens: int) -> tuple[Tensor, ...]:
     return noise(4, tokens, 3, TRIAL_WIDTH), noise(TRIAL_WIDTH), noise(TRIAL_WIDTH), noise(2, tokens, 3, TRIAL_WIDTH)
 
 
-def _shortcut_trial(noise: Noise, tokens: int) -> tuple[Tensor, ...]:
+def _shortcut_trial(noise: DrawRandom, tokens: int) -> tuple[Tensor, ...]:
     return noise(4, tokens, 3, TRIAL_WIDTH), noise(TRIAL_WIDTH), noise(4, tokens, 3, TRIAL_WIDTH)
 
 

@@ -152,7 +152,7 @@ def _forward_with_weight(layer: Any, x: Tensor, weight: Tensor) -> Tensor:
 def _dense_weight(layer: Any) -> Tensor:
     """Return the weight of a linear layer in float32, however it is stored."""
     if isinstance(layer, QuantizedLinear):
-        return layer.widen(torch.float32)
+        return layer.dequantize(torch.float32)
     if hasattr(layer.weight, "quant_type"):
         from diffusers.quantizers.gguf.utils import dequantize_gguf_tensor
 

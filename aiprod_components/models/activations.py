@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from aiprod_components.models.configs import BackboneConfig
 
-BLOCK_INPUT = 4  # bytes of a block's input (float32), which is all that the block saves with gradient checkpointing
+BLOCK_INPUT_BYTES = 4  # bytes of a block's input (float32), which is all that the block saves with gradient checkpointing
 
 
 class Activations(NamedTuple):
@@ -17,20 +17,20 @@ class Activations(NamedTuple):
 
     attention: float  # by one attention block
     convolution: float  # by one convolution block
-    beside: float  # outside the blocks, at the peak of memory
-    beside_recomputed: float  # the same with gradient checkpointing
+    outside_blocks: float  # outside the blocks, at the peak of memory
+    outside_blocks_recomputed: float  # the same with gradient checkpointing
 
 
 # The figures if all tokens share one noise level, keyed by precision and by whether the weights are trained. A frozen
 # layer does not save its input.
-SHARED_LEVELS: Mapping[tuple[str, bool], Activations] = {
+WITH_ONE_NOISE_LEVEL: Mapping[tuple[str, bool], Activations] = {
     ("float32", True): Activations(136, 84, 32, 13),
     ("float32", False): Activations(110, 69, 28, 24),
     ("bfloat16", True): Activations(103, 58, 30, 9),
     ("bfloat16", False): Activations(80, 49, 18, 6),
 }
 # The same for tokens that each have their own noise level, and so their own modulation.
-OWN_LEVELS: Mapping[tuple[str, bool], Activations] = {
+WITH_LEVEL_PER_TOKEN: Mapping[tuple[str, bool], Activations] = {
     ("float32", True): Activations(152, 100, 76, 89),
     ("float32", False): Activations(126, 85, 56, 52),
     ("bfloat16", True): Activations(119, 74, 47, 43),
@@ -43,8 +43,9 @@ def activation_bytes(config: BackboneConfig, precision: str, *, is_trained: bool
 
     `levels` is the number of distinct noise levels divided by the number of tokens. It interpolates between the two tables.
     """
-    pairs = zip(SHARED_LEVELS[precision, is_trained], OWN_LEVELS[precision, is_trained], strict=True)
+    pairs = zip(WITH_ONE_NOISE_LEVEL[precision, is_trained], WITH_LEVEL_PER_TOKEN[precision, is_trained], strict=True)
     saved = Activations(*(shared + levels * (own - shared) for shared, own in pairs))
     if checkpointing:
-        return BLOCK_INPUT * (config.attention_blocks + config.convolution_blocks) + saved.attention + saved.beside_recomputed
-    return config.attention_blocks * saved.attention + config.convolution_blocks * saved.convolution + saved.beside
+        blocks = config.attention_blocks + config.convolution_blocks
+        return BLOCK_INPUT_BYTES * blocks + saved.attention + saved.outside_blocks_recomputed
+    return config.attention_blocks * saved.attention + config.convolution_blocks * saved.convolution + saved.outside_blocks

@@ -65,8 +65,8 @@ class _SkipRandomInit(TorchFunctionMode):
         return func(*args, **given)
 
 
-def load_model(model_class: type[M], config_class: type, path: Path, *, narrowed: Layers | None = None) -> M:
-    """Load a network that `save_model` wrote, for inference: in float32, but the `narrowed` layers in bfloat16.
+def load_model(model_class: type[M], config_class: type, path: Path, *, bfloat16_layers: Layers | None = None) -> M:
+    """Load a network that `save_model` wrote, for inference: in float32, except for the layers that `bfloat16_layers` selects.
 
     Raises CheckpointError, naming file and way out, when a file is missing or truncated, or describes another model.
     """
@@ -79,7 +79,7 @@ def load_model(model_class: type[M], config_class: type, path: Path, *, narrowed
     with _SkipRandomInit():
         model = model_class(config)
     tensors = TensorFile(weights)
-    for weight in nn.ModuleList(narrowed(model) if narrowed else ()).parameters():
+    for weight in nn.ModuleList(bfloat16_layers(model) if bfloat16_layers else ()).parameters():
         weight.data = torch.empty_like(weight, dtype=torch.bfloat16)
     own = model.state_dict()
     shapes = tensors.shapes, {name: tuple(weight.shape) for name, weight in own.items()}

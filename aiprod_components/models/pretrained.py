@@ -29,7 +29,7 @@ LOAD_ERRORS = (
     EOFError,
 )
 # Options for `from_pretrained`: download nothing, and run no code from the folder.
-LOCAL: dict[str, Any] = {"local_files_only": True, "trust_remote_code": False}
+LOCAL_ONLY_OPTIONS: dict[str, Any] = {"local_files_only": True, "trust_remote_code": False}
 # Weight files, in the order in which `transformers` looks for them or for their index of shards.
 WEIGHTS = ("model.safetensors", "pytorch_model.bin")
 
@@ -48,7 +48,7 @@ def load_pretrained(folder: Path, *, reader: Load, network: Any, what: str, opti
     if not folder.is_dir():
         raise refuse("there is no such folder")
     try:
-        read = reader(folder, **LOCAL)
+        read = reader(folder, **LOCAL_ONLY_OPTIONS)
         loaded, report = load_unmapped(network, folder)
     except CheckpointError as error:
         raise refuse(error.problem, type(error)) from error
@@ -68,14 +68,14 @@ def load_unmapped(network: Any, folder: Path, **options: Any) -> tuple[Any, Any]
     import torch
     from transformers import AutoConfig, GenerationConfig
 
-    options |= {**LOCAL, "output_loading_info": True}
+    options |= {**LOCAL_ONLY_OPTIONS, "output_loading_info": True}
     files = _list_weights(folder)
     for file in files:
         check_download(file)
     with FileSnapshot(files).reading():
         if not files or (folder / "adapter_config.json").is_file():
             return network.from_pretrained(folder, disable_mmap=True, **options)  # this holds each file in RAM twice for a moment
-        config = AutoConfig.from_pretrained(folder, **LOCAL)
+        config = AutoConfig.from_pretrained(folder, **LOCAL_ONLY_OPTIONS)
         weights = {key: tensor for file in files for key, tensor in _read_weights(file).items()}
     if hasattr(network, "from_config"):  # an Auto class, which takes no tensors, but knows the class that does
         with torch.device("meta"):

@@ -1,6 +1,6 @@
 """Define the reward model of the demo model `miniature`, whose videos show simple shapes on a plain background.
 
-The network finds each frame's object and how badly it is drawn (its "faults"), and scores the clip from statistics of both.
+The network finds each frame's object and how badly it is drawn (its defects, here "faults"), and scores the clip from statistics of both.
 """
 
 from itertools import pairwise

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     import torch
 
 LONGEST_HEADER = 100_000_000  # max header size in bytes, as in safetensors
-OWN_PAGES = 1 << 20  # tensors from this size in bytes get their own pages, which return to the system when they are freed
+MIN_MAPPED_BYTES = 1 << 20  # tensors from this size in bytes get their own pages, which return to the system when they are freed
 PROBE_BYTES = 64  # bytes that are tested at each end of a tensor to find a gap; so many zeros do not occur in trained weights by chance
 ROW_END_BYTES = 8  # bytes that are tested at the end of a matrix's row, enough to hold its last value
 
@@ -251,7 +251,7 @@ def read_tensor(file: Path, start: int, shape: Sequence[int], dtype: "torch.dtyp
     memory = _allocate(size)
     with file.open("rb", buffering=0) as content:
         left = memory.numpy().data
-        is_hole = size >= OWN_PAGES and _find_data(content.fileno(), start) >= start + size
+        is_hole = size >= MIN_MAPPED_BYTES and _find_data(content.fileno(), start) >= start + size
         content.seek(start)
         while left and not is_hole:
             if not (count := content.readinto(left)):
@@ -261,10 +261,10 @@ def read_tensor(file: Path, start: int, shape: Sequence[int], dtype: "torch.dtyp
 
 
 def _allocate(size: int) -> "torch.Tensor":
-    """Allocate `size` bytes. From `OWN_PAGES` on, they are zeroed."""
+    """Allocate `size` bytes. From `MIN_MAPPED_BYTES` on, they are zeroed."""
     import torch
 
-    if size < OWN_PAGES:
+    if size < MIN_MAPPED_BYTES:
         return torch.empty(size, dtype=torch.uint8, device="cpu")
     try:
         return torch.frombuffer(mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE), dtype=torch.uint8)

@@ -10,7 +10,7 @@ from aiprod_components.devices.vae_memory import MemoryBudget
 
 Size = tuple[int, int, int]  # latent frames, height and width
 
-WORKSPACE = 1.25  # safety factor, since neither cuDNN's workspaces nor other requests' states are counted
+WORKSPACE_FACTOR = 1.25  # safety factor, since neither cuDNN's workspaces nor other requests' states are counted
 FRAME_BYTES = 12  # bytes per pixel of the buffer that tiles are blended into
 
 
@@ -69,7 +69,7 @@ def choose_size(
         # Reversed, so that the cut with fewer tiles wins if two have the same size.
         for time, rows, columns in product(*map(reversed, cuts))
     }
-    whole = WORKSPACE * need(max(work))
+    whole = WORKSPACE_FACTOR * need(max(work))
     limit = max(budget.planned, whole) if is_modest and whole <= budget.limit else budget.planned
-    fitting = [size for size in work if WORKSPACE * need(size) <= limit]
+    fitting = [size for size in work if WORKSPACE_FACTOR * need(size) <= limit]
     return min(fitting, key=lambda size: work[size] * math.prod(size), default=min(work))

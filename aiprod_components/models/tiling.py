@@ -19,7 +19,7 @@ from torch import Tensor
 from aiprod_components.devices.vae_memory import MemoryBudget
 from aiprod_components.errors import ConfigError
 from aiprod_components.models.aiprod_v2.video_vae import History, VideoVAE
-from aiprod_components.models.tile_choice import WORKSPACE, Size
+from aiprod_components.models.tile_choice import WORKSPACE_FACTOR, Size
 
 # The latents that one chunk of a tile should have, which is about a million pixels. The miniature model's default
 # video (33 x 128 x 128) has fewer, so it is decoded in one piece.
@@ -68,7 +68,7 @@ def working_bytes(budget: MemoryBudget, vae: VideoVAE, size: Size) -> float:
 
 def _count_bytes(vae: VideoVAE, height: int, width: int, *, side: int) -> float:
     """Return the bytes for one latent frame at a time, in tiles of at most this side."""
-    position = WORKSPACE * TILE_BYTES * vae.config.widths[0] * _compression(vae)[1] ** 2
+    position = WORKSPACE_FACTOR * TILE_BYTES * vae.config.widths[0] * _compression(vae)[1] ** 2
     rows, columns = (tiles_along(length, tile=side, overlap=OVERLAP) for length in (height, width))
     return position * rows[0].stop * columns[0].stop * (len(rows) * len(columns) + 1)
 

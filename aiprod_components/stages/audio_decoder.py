@@ -10,7 +10,7 @@ from torch import Tensor
 from aiprod_components.calls import DecodeAudio, DecodeAudioFile
 from aiprod_components.families.base import Family
 from aiprod_components.media.output.encode import encode_audio
-from aiprod_components.stages.base import Progress, Unfinished, finish_in_this_thread
+from aiprod_components.stages.base import Progress, UnfinishedResult, finish_in_this_thread
 from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.tensors import AudioLatents, Latents, Waveform
 from aiprod_components.values import AUDIO_TYPES, Video
@@ -28,14 +28,14 @@ class BaseAudioDecoder:
         return finish_in_this_thread(self.compute(call, progress))
 
     @torch.inference_mode()
-    def compute(self, call: DecodeAudio | DecodeAudioFile, progress: Progress) -> Waveform | Unfinished[Video]:
-        """Decode the audio. An audio-only request gets an `Unfinished` result, which a CPU thread then encodes as a file."""
+    def compute(self, call: DecodeAudio | DecodeAudioFile, progress: Progress) -> Waveform | UnfinishedResult[Video]:
+        """Decode the audio. An audio-only request gets an `UnfinishedResult`, which a CPU thread then encodes as a file."""
         audio = self._decode(_audio_of(call))
         progress.advance(1, 1)
         if not isinstance(call, DecodeAudioFile):
             return audio
         rate = audio.sample_rate
-        return Unfinished([audio.samples], lambda pieces: _make_audio_file(Waveform(next(pieces), rate), call), audio.samples.nbytes)
+        return UnfinishedResult([audio.samples], lambda pieces: _make_audio_file(Waveform(next(pieces), rate), call), audio.samples.nbytes)
 
     def _decode(self, audio: Float[Tensor, "1 A L F"]) -> Waveform:
         raise NotImplementedError

@@ -68,7 +68,7 @@ class SizedStage(Protocol):
 
 
 @dataclass(frozen=True)
-class Unfinished(Generic[R]):
+class UnfinishedResult(Generic[R]):
     """A result that still needs work on the CPU, such as frames that are not encoded yet.
 
     - `pieces`: tensors in RAM that do not change later. Taking the next one may compute on the device.
@@ -93,13 +93,13 @@ class FinishingStage(Protocol):
     """A stage whose `run` is `finish_in_this_thread(self.compute(call, progress))`."""
 
     def compute(self, call: Any, progress: Progress) -> Any:
-        """Return the answer, or an `Unfinished` one."""
+        """Return the answer, or an `UnfinishedResult`."""
         ...
 
 
-def finish_in_this_thread(made: R | Unfinished[R]) -> R:
+def finish_in_this_thread(made: R | UnfinishedResult[R]) -> R:
     """Return the answer, finished in this thread if it is not yet."""
-    if not isinstance(made, Unfinished):
+    if not isinstance(made, UnfinishedResult):
         return made
     with torch.inference_mode():
         try:

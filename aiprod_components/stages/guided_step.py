@@ -104,18 +104,18 @@ class GuidedStep(ABC):
     def is_waiting(self) -> bool:
         return any(stream and stream.point is None for stream in self._streams)
 
-    def known(self, kind: Pass) -> BlockResiduals | None:
+    def reusable_residuals(self, kind: Pass) -> BlockResiduals | None:
         """Return the last full pass of a kind, if it may replace this one."""
         return self.block_cache.get(kind) if self._is_cached or self._skips.is_skipped(self._step, kind) else None
 
-    def remembers(self, kind: Pass) -> bool:
+    def stores_residual(self, kind: Pass) -> bool:
         return self._skips.stores_residual(self._step, kind)
 
     def answer(self, predicted: Mapping[Pass, RowPrediction]) -> None:
         """Take a prediction for each pass, and continue to the next question or the end of the step."""
         self.block_cache |= {kind: each.computed for kind, each in predicted.items() if each.computed}
         if not self._is_cached:
-            self.block_cache = {kind: self.block_cache[kind] for kind in predicted if self.remembers(kind)}
+            self.block_cache = {kind: self.block_cache[kind] for kind in predicted if self.stores_residual(kind)}
         images, audio, _ = zip(*predicted.values(), strict=True)
         for stream, velocities in zip(self._streams, (images, audio), strict=True):
             if stream and stream.point is None:

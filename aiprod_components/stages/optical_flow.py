@@ -29,7 +29,7 @@ from aiprod_components.models.flow.raft_convert import read_raft
 from aiprod_components.models.flow.raft_published import RAFT_CONFIGS
 from aiprod_components.models.flow.variational import refine_flow
 from aiprod_components.models.tiling import blend_weights, tiles_along
-from aiprod_components.stages.base import Progress, Unfinished, finish_in_this_thread
+from aiprod_components.stages.base import Progress, UnfinishedResult, finish_in_this_thread
 from aiprod_components.stages.reference import count_frame_bytes, read_reference
 from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.tensors import OpticalFlow
@@ -88,11 +88,11 @@ class FlowEstimator:
             return PreparedClip(read_reference(call, progress), call.both_ways)
         return call
 
-    def compute(self, call: _Call, progress: Progress) -> Unfinished[OpticalFlow | Video]:
+    def compute(self, call: _Call, progress: Progress) -> UnfinishedResult[OpticalFlow | Video]:
         prepared = self.prepare(call, progress)
         if isinstance(prepared, PreparedClip):
             return self._estimate(prepared, progress)
-        return Unfinished((), lambda _: _draw(prepared, progress), FLOAT32_BYTES * prepared.video.pixels)
+        return UnfinishedResult((), lambda _: _draw(prepared, progress), FLOAT32_BYTES * prepared.video.pixels)
 
     def run(self, call: _Call, progress: Progress) -> OpticalFlow | Video:
         return finish_in_this_thread(self.compute(call, progress))
@@ -101,7 +101,7 @@ class FlowEstimator:
         """Return the flow between neighbouring frames, whose sides are multiples of `STRIDE`. A cancelled call ends after a few pairs."""
         return finish_in_this_thread(self._estimate(PreparedClip(frames, both_ways), progress))
 
-    def _estimate(self, clip: PreparedClip, progress: Progress) -> Unfinished[OpticalFlow]:
+    def _estimate(self, clip: PreparedClip, progress: Progress) -> UnfinishedResult[OpticalFlow]:
         """Estimate tiles on the device, and leave their blending to the host."""
         _, count, height, width, _ = clip.frames.shape
         side = LARGEST_TILE if self._is_published else max(height, width, LARGEST_TILE)  # which is the whole frame
@@ -120,7 +120,7 @@ class FlowEstimator:
 
         shape = (2 if clip.both_ways else 1, count - 1, 2, height, width)
         blend = partial(_blend_tiles, shape=shape, moments=moments, tiles=tiles)
-        return Unfinished(estimate_tiles(), blend, FLOAT32_BYTES * math.prod(shape))
+        return UnfinishedResult(estimate_tiles(), blend, FLOAT32_BYTES * math.prod(shape))
 
     @torch.inference_mode()
     def _flow_of_tile(self, frames: Float[Tensor, "T 3 H W"], *, both_ways: bool) -> Float[Tensor, "D T-1 2 H W"]:

@@ -41,9 +41,11 @@ def with_preserved_frames(
         for number in copied:
             frame = output[0, number - start]
             source = next(sources)
-            frame.copy_(
-                source if masks is None else torch.where(torch.from_numpy(masks[number] >= MIN_SELECTED_WEIGHT)[..., None], frame, source)
-            )
+            if masks is None:
+                frame.copy_(source)
+            else:
+                is_edited = torch.from_numpy(masks[number] >= MIN_SELECTED_WEIGHT)[..., None]
+                frame.copy_(torch.where(is_edited, frame, source))
         yield output
         start = numbers.stop
 

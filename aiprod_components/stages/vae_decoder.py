@@ -13,7 +13,7 @@ from aiprod_components.calls.stream import EncodePart, StreamPart
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.media.output.encoders import Encoder
-from aiprod_components.stages.base import Progress, Unfinished, finish_in_this_thread
+from aiprod_components.stages.base import Progress, UnfinishedResult, finish_in_this_thread
 from aiprod_components.stages.tiny_decoder import load_tiny_decoder
 from aiprod_components.stages.video_file import Pixels, make_part, make_video
 from aiprod_components.tensors import Latents
@@ -46,12 +46,12 @@ class VideoDecoder:
         """
         return finish_in_this_thread(self.compute(call, progress))
 
-    def compute(self, call: DecodeVideo | EncodePart, progress: Progress) -> Unfinished[Video | StreamPart]:
+    def compute(self, call: DecodeVideo | EncodePart, progress: Progress) -> UnfinishedResult[Video | StreamPart]:
         """Return a lazy iterator of decoded frames, and the function that encodes them as a file."""
         decode = call.chunk if isinstance(call, EncodePart) else call
         video = decode.video
         nbytes = 3 * video.num_frames * video.height * video.width
-        return Unfinished(self.frames(decode, progress), partial(self._encode, call), nbytes)
+        return UnfinishedResult(self.frames(decode, progress), partial(self._encode, call), nbytes)
 
     def _encode(self, call: DecodeVideo | EncodePart, frames: Iterator[Pixels]) -> Video | StreamPart:
         if isinstance(call, EncodePart):

@@ -12,7 +12,7 @@ import torch
 
 from aiprod_components.plan import Call
 from aiprod_components.stages.activity import Activity
-from aiprod_components.stages.base import Progress, Unfinished
+from aiprod_components.stages.base import Progress, UnfinishedResult
 from aiprod_components.stages.distributed.subgroup_steps import SteppedState
 from aiprod_components.stages.offloaded_state import OffloadedState
 from benchmarks.layouts.seats import Timing
@@ -65,11 +65,11 @@ class Sampler(OnGPU, WaitingInSteps):
 class Decoder(OnGPU):
     """A stage whose answer then waits for the host."""
 
-    def compute(self, call: Call[Any], progress: Progress) -> Unfinished[Any]:
+    def compute(self, call: Call[Any], progress: Progress) -> UnfinishedResult[Any]:
         answer = self.run(call, progress)
 
         def finish(pieces: Iterator[torch.Tensor]) -> Any:
             time.sleep(self._timing.host)
             return answer
 
-        return Unfinished((), finish, FRAME_BYTES)
+        return UnfinishedResult((), finish, FRAME_BYTES)

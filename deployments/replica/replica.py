@@ -19,7 +19,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.kernels.freed_memory import keep_freed_memory
 from aiprod_components.stages import stages_on_ranks
 from aiprod_components.stages.base import NotedStage
-from aiprod_components.stages.distributed.rank_group import OneGroup, Ranks
+from aiprod_components.stages.distributed.rank_group import Ranks, SharedRankGroup
 from deployments.config.defaults import DISPATCHER, MAX_BATCH_SIZE, SHARED
 from deployments.config.placement import min_ranks_error
 from deployments.config.settings import FamilyArgs, SharedArgs, SharedConfig, StageConfig
@@ -285,7 +285,7 @@ class SharedReplica(Replica):
 
     def _ranks_by_stage(self, stages: Sequence[tuple[Family, str]], ranks: Ranks | None) -> list[Ranks | None]:
         """Let all multi-GPU stages share one group of ranks, one stage at a time."""
-        joint = ranks and replace(ranks, joint=OneGroup())
+        joint = ranks and replace(ranks, joint=SharedRankGroup())
         return [joint if stages_on_ranks(family, [stage]) else None for family, stage in stages]
 
     async def swaps(self) -> int:

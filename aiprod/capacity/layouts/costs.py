@@ -12,7 +12,7 @@ from aiprod.capacity.memory.host_memory import offloaded_bytes
 from aiprod.capacity.timing.times import Overhead
 from aiprod_components.families.options import FLOAT8, FLOAT8_PRODUCTS, GROUP_OFFLOAD
 from aiprod_components.files.written_values import Strict
-from aiprod_components.models.tile_choice import WORKSPACE
+from aiprod_components.models.tile_choice import WORKSPACE_FACTOR
 
 USUAL_BATCH = 4  # assumed batch size of a sampler under a full queue; the requests of a batch share its kernel launches
 DATA_SHEET_SOURCE = "computed from the GPUs' data sheets, not measured"  # a value for `Costs.source`
@@ -64,7 +64,7 @@ class StageCost(Strict):
 
     def way_in(self, budget: float) -> RunMode:
         """Return the way with the most memory that fits into `budget` bytes of working memory, or else the smallest way."""
-        return next((way for way in self.ways if WORKSPACE * way.working <= budget), self.ways[-1])
+        return next((way for way in self.ways if WORKSPACE_FACTOR * way.working <= budget), self.ways[-1])
 
 
 def stage_cost(

@@ -12,7 +12,7 @@ from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.layouts.costs import RunMode, StageCost
 from aiprod.capacity.layouts.layout import StageId
 from aiprod_components.devices.vae_memory import budget_in_pool, budget_in_shared_process
-from aiprod_components.models.tile_choice import WORKSPACE
+from aiprod_components.models.tile_choice import WORKSPACE_FACTOR
 from aiprod_components.stage_table import SAMPLING_STAGES, VAE_STAGES
 from deployments.scheduling.policy import MIN_UNFAIR_SECONDS
 
@@ -206,7 +206,7 @@ def divide_memory(processes: Sequence[Process], gpu: GPUKind) -> dict[Process, f
     for each in sorted(processes, key=lambda each: -each.work):
         if each.tiles:
             maximum = each.working + spare
-            wanted = WORKSPACE * max(cost.way_in(maximum).working for cost in each.stages.values())
+            wanted = WORKSPACE_FACTOR * max(cost.way_in(maximum).working for cost in each.stages.values())
             budgets[each] = min(wanted, maximum)
             spare = maximum - budgets[each]
     growing = [each for each in processes if each.tiles or each.is_sampler]

@@ -20,7 +20,7 @@ from aiprod_components.calls import DecodeTiny, DecodeVideo
 from aiprod_components.devices.vae_memory import MIN_BUDGET_BYTES, MemoryBudget
 from aiprod_components.families.base import Family
 from aiprod_components.families.weight_sizes import stored_fractions
-from aiprod_components.models.tile_choice import WORKSPACE
+from aiprod_components.models.tile_choice import WORKSPACE_FACTOR
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.stage_table import VAE_STAGES
 from aiprod_components.stages.vae_memory import budget_on_own_gpu
@@ -136,7 +136,7 @@ def _ways(
     sizes = [gpu.memory_gb * 1e9 for gpu in gpus]
     ways = [_way_in(family, budget_on_own_gpu(family, max(sizes)), stage, requests, gpus)]
     while stage in VAE_STAGES and ways[-1].working > SMALL_VAE_FRACTION * min(sizes):
-        budget = WORKSPACE * ways[-1].working / 2
+        budget = WORKSPACE_FACTOR * ways[-1].working / 2
         smaller = _way_in(family, MemoryBudget(budget, budget), stage, requests, gpus)
         if smaller.working < ways[-1].working:
             ways.append(smaller)

@@ -17,7 +17,7 @@ from aiprod.cli.gpu_check.context import CannotRunError, CheckContext
 from aiprod.cli.gpu_check.measurements import Measured, Measurement, half_precision_dtype, require_free_memory, rounded, time_call
 from aiprod_components.extras import install_command
 from aiprod_components.kernels import float8, fused, tokens, vae
-from aiprod_components.kernels.fused import Noise, Trial
+from aiprod_components.kernels.fused import DrawRandom, Trial
 from aiprod_components.kernels.tokens import Angles, Norm
 
 AnyKernel = fused.Kernel[..., Any]
@@ -51,69 +51,69 @@ DECODER_FRAME_SHAPES = {"Wan 5B, 256 channels": (352, 640, 256), "Wan 5B, 512 ch
 
 
 # Each function below builds random arguments for one kernel. `noise(*shape)` returns a random tensor, and `count` is the token count.
-def _norm(model: str, noise: Noise, count: int) -> Arguments:
+def _norm(model: str, noise: DrawRandom, count: int) -> Arguments:
     width = HEAD_DIM * TRANSFORMERS[model][0]
     kind = "rms" if model == "LTX-2" else "layer"
     return noise(1, count, width), Norm(kind, EPSILON, None, noise(1, 1, width), noise(1, 1, width))
 
 
-def _sum(model: str, noise: Noise, count: int) -> Arguments:
+def _sum(model: str, noise: DrawRandom, count: int) -> Arguments:
     width = HEAD_DIM * TRANSFORMERS[model][0]
     return noise(1, count, width), noise(1, count, width), noise(1, 1, width)
 
 
-def _sum_and_norm(model: str, noise: Noise, count: int) -> Arguments:
+def _sum_and_norm(model: str, noise: DrawRandom, count: int) -> Arguments:
     _, norm = _norm(model, noise, 1)
     return *_sum(model, noise, count), norm
 
 
-def _rotation(model: str, noise: Noise, count: int) -> Arguments:
+def _rotation(model: str, noise: DrawRandom, count: int) -> Arguments:
     heads, _ = TRANSFORMERS[model]
     is_interleaved = model != "LTX-2"
     angles = noise(1, count, 1 if is_interleaved else heads, HEAD_DIM // 2).float()
     return noise(1, count, heads * HEAD_DIM), noise(heads * HEAD_DIM), EPSILON, Angles(angles.cos(), angles.sin(), is_interleaved)
 
 
-def _gates(model: str, noise: Noise, count: int) -> Arguments:
+def _gates(model: str, noise: DrawRandom, count: int) -> Arguments:
     heads, _ = TRANSFORMERS[model]
     return noise(1, count, heads, HEAD_DIM), noise(1, count, heads)
 
 
-def _numbered_sum_and_norm(noise: Noise, count: int) -> Arguments:
+def _numbered_sum_and_norm(noise: DrawRandom, count: int) -> Arguments:
     x = noise(1, count, H3_WIDTH)
     gate, shift, scale = noise(1, H3_GROUPS, 3, H3_WIDTH).unbind(dim=2)
     groups = torch.arange(count, device=x.device) % H3_GROUPS
     return x, noise(1, count, H3_WIDTH), gate, Norm("rms", EPSILON, noise(H3_WIDTH), shift, scale), groups
 
 
-def _rotated_heads(noise: Noise, count: int) -> Arguments:
+def _rotated_heads(noise: DrawRandom, count: int) -> Arguments:
     angles = noise(count, H3_ANGLES).float()
     return noise(1, count, H3_HEADS, HEAD_DIM), noise(HEAD_DIM), EPSILON, angles.cos(), angles.sin()
 
 
-def _gated_rows(noise: Noise, count: int) -> Arguments:
+def _gated_rows(noise: DrawRandom, count: int) -> Arguments:
     return (noise(1, count, 2 * H3_FEED_FORWARD),)
 
 
-def _rows(model: str, noise: Noise, count: int) -> Arguments:
+def _rows(model: str, noise: DrawRandom, count: int) -> Arguments:
     return (noise(count, FEED_FORWARD_WIDTHS[model]),)
 
 
-def _activation(decoder: str, noise: Noise, height: int) -> Arguments:
+def _activation(decoder: str, noise: DrawRandom, height: int) -> Arguments:
     _, width, channels = DECODER_FRAME_SHAPES[decoder]
     return noise(4, height, width, channels), noise(channels), noise(channels), noise(2, height, width, channels)
 
 
-def _shortcut(decoder: str, noise: Noise, height: int) -> Arguments:
+def _shortcut(decoder: str, noise: DrawRandom, height: int) -> Arguments:
     _, width, channels = DECODER_FRAME_SHAPES[decoder]
     return noise(4, height, width, channels), noise(channels), noise(4, height, width, channels)
 
 
-def _in_transformers(arguments: Callable[[str, Noise, int], Arguments]) -> dict[str, Case]:
+def _in_transformers(arguments: Callable[[str, DrawRandom, int], Arguments]) -> dict[str, Case]:
     return {model: (partial(arguments, model), count) for model, (_, count) in TRANSFORMERS.items()}
 
 
-def _in_decoders(arguments: Callable[[str, Noise, int], Arguments]) -> dict[str, Case]:
+def _in_decoders(arguments: Callable[[str, DrawRandom, int], Arguments]) -> dict[str, Case]:
     return {decoder: (partial(arguments, decoder), height) for decoder, (height, _, _) in DECODER_FRAME_SHAPES.items()}
 
 

@@ -27,7 +27,7 @@ from aiprod.training.pretrain.part_recipes import CONDITIONING_PROBABILITIES, ti
 from aiprod.training.pretrain.parts import CAMERAS, OPTIONAL_CONTROLS, PHASES
 from aiprod.training.pretrain.recipe import ModelRecipe
 from aiprod.training.pretrain.sizes import Crop
-from aiprod_components.models.activations import BLOCK_INPUT, activation_bytes
+from aiprod_components.models.activations import BLOCK_INPUT_BYTES, activation_bytes
 from aiprod_components.models.configs import BackboneConfig
 
 OPTIMIZER_MOMENTS = {"adamw": 2, "muon": 1}  # values of optimizer state per trained parameter
@@ -226,7 +226,7 @@ def _backbone(
     held = unit * activation_bytes(config, recipe.precision, is_trained=lora is None, checkpointing=recipe.checkpointing, levels=levels)
     if recipe.checkpointing:
         held += 2 * of_caption + of_weights / blocks
-        inputs = unit * BLOCK_INPUT * (blocks - 1)
+        inputs = unit * BLOCK_INPUT_BYTES * (blocks - 1)
         working = held - inputs
     else:
         held += (config.attention_blocks + (not is_frozen)) * of_caption + of_weights

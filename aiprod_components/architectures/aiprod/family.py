@@ -96,8 +96,8 @@ class AiprodFamily(Family):
     def describe(self, name: str, folder: Path | None) -> NetworkDescription:
         return self.components[name].describe(name, folder)
 
-    def load(self, name: str, *, narrowed: "Layers | None" = None) -> "nn.Module":
-        return self.components[name].load(name, self.folder_of(name), narrowed=narrowed)
+    def load(self, name: str, *, bfloat16_layers: "Layers | None" = None) -> "nn.Module":
+        return self.components[name].load(name, self.folder_of(name), bfloat16_layers=bfloat16_layers)
 
     def changeable_shapes(self, name: str) -> Shapes:
         if (folder := self.folder_of(name)) is None:
@@ -160,7 +160,7 @@ class AiprodFamily(Family):
 class OutlinedFamily(OutlinedLoras, AiprodFamily):
     """The family on the meta device."""
 
-    def load(self, name: str, *, narrowed: "Layers | None" = None) -> "nn.Module":
+    def load(self, name: str, *, bfloat16_layers: "Layers | None" = None) -> "nn.Module":
         return self.components[name].outline(name, self.folder_of(name))
 
 

@@ -21,7 +21,7 @@ from aiprod_components.diffusion.samplers import Query
 from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.lora.fuser import LoraFuser
 from aiprod_components.models.aiprod_v2.audio_stream import SoundStream, TimeAlignment, audio_tokens_of
-from aiprod_components.models.aiprod_v2.backbone import Context, HybridBackbone, Shared, Tokens, tokens_of
+from aiprod_components.models.aiprod_v2.backbone import BlockInputs, Context, HybridBackbone, Tokens, tokens_of
 from aiprod_components.stages.block_cache import BlockResiduals, BlockRunner, Streams
 from aiprod_components.stages.guided_step import RowPrediction
 from aiprod_components.stages.shared_networks import load_once
@@ -102,7 +102,7 @@ class FlowNetwork:
         audios = [None] * len(rows) if audio is None else _audios(velocities[-1])
         return [RowPrediction(*each) for each in zip(clips, audios, runner.computed, strict=True)]
 
-    def _first_block(self, rows: Sequence[Row], entered: Streams, shared: Sequence[Shared]) -> Streams:
+    def _first_block(self, rows: Sequence[Row], entered: Streams, shared: Sequence[BlockInputs]) -> Streams:
         """Apply the first block to the video and audio of these rows."""
         has_images = rows[0].video_input is not None
         block_mask = self._block_mask(rows) if has_images else None
@@ -112,7 +112,7 @@ class FlowNetwork:
         return tuple(made)
 
     def _after_first(
-        self, rows: Sequence[Row], first: Streams, shared: Sequence[Shared], images: Tokens | None, audio: Tokens | None
+        self, rows: Sequence[Row], first: Streams, shared: Sequence[BlockInputs], images: Tokens | None, audio: Tokens | None
     ) -> Streams:
         """Apply all blocks after the first to its result for these rows."""
         if self._audio is None or audio is None:

@@ -10,7 +10,7 @@ from aiprod_components.architectures.aiprod.options import BackboneOptions
 from aiprod_components.devices.detection import check_float8, lacks_bfloat16
 from aiprod_components.families.options import AUTO, FLOAT8
 from aiprod_components.kernels.attention import named_backend
-from aiprod_components.kernels.float8 import WidenedConv3d, WidenedLinear
+from aiprod_components.kernels.float8 import DequantizingConv3d, DequantizingLinear
 from aiprod_components.kernels.graphs import graph_blocks
 from aiprod_components.models.aiprod_v2.backbone import AttentionBlock, ConvolutionBlock, HybridBackbone, SelfAttention
 
@@ -19,9 +19,9 @@ RECOMPILE_LIMIT = 64  # recompilation limit of a block; beyond PyTorch's default
 
 def read_backbone(family: AiprodFamily, name: str, *, device: torch.device) -> HybridBackbone:
     """Load a backbone into RAM, prepared for `device`. For BF16, layers are cast while they are read."""
-    # `narrowed` selects the layers to cast to BF16: the blocks' linear layers and convolutions (`_matmul_layers`).
+    # `bfloat16_layers` selects the layers to cast to BF16: the blocks' linear layers and convolutions (`_matmul_layers`).
     is_bfloat16 = dtype_of_blocks(family.options, device) == torch.bfloat16
-    backbone = family.load(name, narrowed=_matmul_layers if is_bfloat16 else None)
+    backbone = family.load(name, bfloat16_layers=_matmul_layers if is_bfloat16 else None)
     return prepare_backbone(cast(HybridBackbone, backbone), family.options, device=device)
 
 
@@ -69,9 +69,9 @@ def _matmul_layers(backbone: HybridBackbone) -> list[nn.Module]:
 def _store_in_float8(blocks: nn.Module) -> None:
     for path, layer in list(blocks.named_modules()):
         if isinstance(layer, nn.Linear):
-            blocks.set_submodule(path, WidenedLinear(layer))
+            blocks.set_submodule(path, DequantizingLinear(layer))
         elif isinstance(layer, nn.Conv3d):
-            blocks.set_submodule(path, WidenedConv3d(layer))
+            blocks.set_submodule(path, DequantizingConv3d(layer))
 
 
 def dtype_of_blocks(options: BackboneOptions, device: torch.device) -> torch.dtype:

@@ -48,9 +48,9 @@ class RunningStep(GuidedStep):
                 skipped_blocks=state.sampling.guidance.stg_blocks if kind == "perturbed" else (),
                 has_cross_attention=kind != "isolated",
                 loras=state.loras,
-                computed=self.known(kind),
+                computed=self.reusable_residuals(kind),
                 group=state.group,
-                remembers=self.remembers(kind),
+                remembers=self.stores_residual(kind),
             )
             for kind in self.passes
         ]

@@ -15,7 +15,7 @@ from torch import Tensor, nn
 from aiprod_components.architectures.diffusers.sparsity import SLA, VSA, SparseConfig
 from aiprod_components.architectures.diffusers.wan_blocks import WanAttention
 from aiprod_components.architectures.hf.tiled_attention import Means, TiledAttention, choose_blocks
-from aiprod_components.kernels.block_attention import KEYS, Heads, attend_blocks
+from aiprod_components.kernels.block_attention import KEY_BLOCK, Heads, attend_blocks
 
 SLA_QUERIES_PER_BLOCK = 128  # queries in a block
 SLA_EPSILON = 1e-5  # the epsilon that SLA adds to the divisor of its linear attention
@@ -39,8 +39,8 @@ class SparseLinearAttention:
 
     @torch.compiler.disable
     def attend(self, attn: Any, q: Heads, k: Heads, v: Heads) -> Heads:
-        sizes = _count_tokens(k, KEYS)
-        means = _average_blocks(q, SLA_QUERIES_PER_BLOCK, _count_tokens(q, SLA_QUERIES_PER_BLOCK)), _average_blocks(k, KEYS, sizes)
+        sizes = _count_tokens(k, KEY_BLOCK)
+        means = _average_blocks(q, SLA_QUERIES_PER_BLOCK, _count_tokens(q, SLA_QUERIES_PER_BLOCK)), _average_blocks(k, KEY_BLOCK, sizes)
         chosen = choose_blocks(*means, count=int(self._density * len(sizes)))
         estimate = attn.proj_l(_attend_linearly(q, k, v))
         return attend_blocks(q, k, v, chosen, sizes, SLA_QUERIES_PER_BLOCK) + estimate

@@ -10,7 +10,7 @@ from torch import Tensor
 
 from aiprod_components.architectures.diffusers.wan_layers import WAN_VAE
 from aiprod_components.devices.vae_memory import MemoryBudget
-from aiprod_components.models.tile_choice import FRAME_BYTES, WORKSPACE, Cut, Footprint, Size, choose_size, find_cuts
+from aiprod_components.models.tile_choice import FRAME_BYTES, WORKSPACE_FACTOR, Cut, Footprint, Size, choose_size, find_cuts
 from aiprod_components.models.tiling import blend_weights, tiles_along
 from aiprod_components.values import VideoShape
 
@@ -95,7 +95,7 @@ class Mosaic:
 def working_bytes(vae: Any, latents: Tensor, video: VideoShape, *, budget: MemoryBudget, ranks: int) -> float:
     """Estimate the memory that a VAE whose kind is known takes, in the tiles that it gets."""
     rows, columns = choose_mosaic(vae, latents, video, budget=budget, ranks=ranks).windows[0]
-    return WORKSPACE * _count_bytes(vae, video, (_count_frames(latents), rows.stop, columns.stop))
+    return WORKSPACE_FACTOR * _count_bytes(vae, video, (_count_frames(latents), rows.stop, columns.stop))
 
 
 def encoding_bytes(vae: Any, video: VideoShape, *, frames: int) -> float | None:
@@ -104,7 +104,7 @@ def encoding_bytes(vae: Any, video: VideoShape, *, frames: int) -> float | None:
         return None
     space = spatial_compression_of(vae)
     numbers = ENCODER_FRACTION * kind.footprint.numbers((frames, video.height // space, video.width // space), space=space)
-    return WORKSPACE * (next(vae.parameters()).element_size() * numbers + 2 * FRAME_BYTES * video.pixels)  # pipelines copy the video
+    return WORKSPACE_FACTOR * (next(vae.parameters()).element_size() * numbers + 2 * FRAME_BYTES * video.pixels)  # pipelines copy the video
 
 
 def _count_bytes(vae: Any, video: VideoShape, tile: Size) -> int:

@@ -14,7 +14,7 @@ from aiprod_components.architectures.hf.options import ComputeOptions
 from aiprod_components.devices.detection import check_float8
 from aiprod_components.errors import UnsupportedOptionError
 from aiprod_components.families.options import CONDITIONING_OFFLOAD, FLOAT8, FLOAT8_PRODUCTS, GROUP_OFFLOAD
-from aiprod_components.kernels.float8 import FP8_DIM_MULTIPLE, Float8Linear, WidenedLinear, supports_fp8_matmul
+from aiprod_components.kernels.float8 import FP8_DIM_MULTIPLE, DequantizingLinear, Float8Linear, supports_fp8_matmul
 from aiprod_components.kernels.quantized import QuantizedLinear
 
 
@@ -78,7 +78,7 @@ def layers_to_quantize(network: nn.Module, precision: str | None) -> dict[str, t
     if precision == FLOAT8_PRODUCTS and not is_encoder(network):
         return dict.fromkeys(_multiplied_layers(network), Float8Linear)
     if precision in (FLOAT8, FLOAT8_PRODUCTS):
-        return dict.fromkeys(_widened_layers(network), WidenedLinear)
+        return dict.fromkeys(_widened_layers(network), DequantizingLinear)
     return {}
 
 

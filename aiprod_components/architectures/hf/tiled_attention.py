@@ -14,7 +14,7 @@ import torch.nn.functional as F
 from jaxtyping import Float, Int
 from torch import Tensor
 
-from aiprod_components.kernels.block_attention import KEYS, Heads, attend_blocks
+from aiprod_components.kernels.block_attention import KEY_BLOCK, Heads, attend_blocks
 from aiprod_components.kernels.graphs import outside_graphs
 from aiprod_components.kernels.tiles import add_coarse, gather_tiles
 
@@ -62,7 +62,7 @@ class TiledAttention:
         slots, members, sizes = self._tiles
         dense = self._attend_densely(q, k, v)
         (q, k, v), means = zip(*(gather_tiles(x, members, sizes) for x in (q, k, v)), strict=True)
-        exact = attend_blocks(q, k, v, self._choose(*means[:2]), sizes, KEYS)
+        exact = attend_blocks(q, k, v, self._choose(*means[:2]), sizes, KEY_BLOCK)
         if dense is not None:
             exact.index_copy_(1, slots[: dense.shape[1]], dense)
         q, k, v = (each.to(gate.dtype) for each in means)  # which frees the tiles: 3 GB in Wan 14B at 720p
@@ -76,7 +76,7 @@ class TiledAttention:
         return F.scaled_dot_product_attention(q, k, v).transpose(1, 2)
 
     def _choose(self, queries: Means, keys: Means) -> Int[Tensor, "B H _ _"]:
-        dense = sum(math.ceil(length / KEYS) for length in self._before)
+        dense = sum(math.ceil(length / KEY_BLOCK) for length in self._before)
         chosen = choose_blocks(queries, keys[:, :, dense:], count=math.ceil((1 - self._sparsity) * (keys.shape[2] - dense)))
         if not dense:
             return chosen
@@ -95,10 +95,10 @@ def _lay_tiles(grid: tuple[int, ...], before: tuple[int, ...]) -> Tiles:
     first = 0
     for length in before:
         runs.append(torch.arange(first, first + length, device="cpu"))
-        first += math.ceil(length / KEYS) * KEYS
+        first += math.ceil(length / KEY_BLOCK) * KEY_BLOCK
     slots = torch.cat([*runs, first + _slots_of_video(grid)])
-    sizes = (slots // KEYS).bincount()
-    members = slots.new_zeros(KEYS * len(sizes)).index_copy_(0, slots, torch.arange(len(slots), device="cpu"))
+    sizes = (slots // KEY_BLOCK).bincount()
+    members = slots.new_zeros(KEY_BLOCK * len(sizes)).index_copy_(0, slots, torch.arange(len(slots), device="cpu"))
     return Tiles(slots, members, sizes)
 
 
@@ -110,4 +110,4 @@ def _slots_of_video(grid: tuple[int, ...]) -> Int[Tensor, " N"]:
         extent = (length - at // TILE_SIDE * TILE_SIDE).clamp(max=TILE_SIDE)
         tile = tile[..., None] * math.ceil(length / TILE_SIDE) + at // TILE_SIDE
         within = within[..., None] * extent + at % TILE_SIDE
-    return (tile * KEYS + within).flatten()
+    return (tile * KEY_BLOCK + within).flatten()

@@ -38,7 +38,7 @@ class RunningStep(GuidedStep):
         """Return one batch row for each guidance pass."""
         rows = [row_of(self._state, kind, *self._query) for kind in self.passes]
         # Each row gets its cached result, if it may be skipped, and is told whether to cache its own.
-        return [replace(row, computed=self.known(row.kind), remembers=self.remembers(row.kind)) for row in rows]
+        return [replace(row, computed=self.reusable_residuals(row.kind), remembers=self.stores_residual(row.kind)) for row in rows]
 
     def answer(self, predicted: Mapping[Pass, RowPrediction]) -> None:
         """Give the predictions to the samplers, and record the inputs of each newly cached pass."""

@@ -19,7 +19,7 @@ from torch import Tensor
 
 from aiprod_components.devices.vae_memory import MemoryBudget
 from aiprod_components.media.frames import PIXELS_PER_COPY, split_frames, write_normalized
-from aiprod_components.models.tile_choice import FRAME_BYTES, WORKSPACE, Footprint, Size, choose_size, find_cuts
+from aiprod_components.models.tile_choice import FRAME_BYTES, WORKSPACE_FACTOR, Footprint, Size, choose_size, find_cuts
 
 Span = tuple[int, int]  # a tile's start and end along one axis
 RunTiles = Callable[[list[Tensor]], Iterable[Tensor]]  # runs all spatial tiles of one range of frames through a network
@@ -124,7 +124,7 @@ def working_bytes(latents: Size, unit: Scale, *, dtype: torch.dtype, tiling: str
     x = torch.empty((), dtype=dtype).expand(shape)
     size = fit_tile(x, unit, tiling=tiling, budget=budget, ranks=ranks)
     tile = (min(size.frames, frames), min(size.side, height), min(size.width or size.side, width))
-    return WORKSPACE * _count_bytes(tile, x, unit)
+    return WORKSPACE_FACTOR * _count_bytes(tile, x, unit)
 
 
 def _count_bytes(tile: Size, x: Tensor, unit: Scale) -> float:

@@ -16,7 +16,7 @@ from aiprod_components.architectures.modular.h3_tiles import TILES_PER_BATCH, de
 from aiprod_components.architectures.modular.networks import load_networks
 from aiprod_components.calls import DecodeAudio, DecodeVideo
 from aiprod_components.media.frames import to_bytes
-from aiprod_components.models.tile_choice import WORKSPACE
+from aiprod_components.models.tile_choice import WORKSPACE_FACTOR
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.distributed.rank_group import Ranks
 from aiprod_components.stages.frame_memory import to_host
@@ -55,8 +55,8 @@ class ModularVAEDecoder(MultiRankDecoder):
         self._blocks = StageBlocks(family, "vae_decoder", self._local.networks)
 
     def decoding_bytes(self, call: DecodeVideo) -> float:
-        """Estimate the working memory that decoding takes. The factor `WORKSPACE` is a margin on top of the tensors."""
-        return WORKSPACE * self._decoding.working_bytes(self._blocks.pipeline.vae, call.video)
+        """Estimate the working memory that decoding takes. The factor `WORKSPACE_FACTOR` is a margin on top of the tensors."""
+        return WORKSPACE_FACTOR * self._decoding.working_bytes(self._blocks.pipeline.vae, call.video)
 
     @torch.inference_mode()
     def vae_frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:

@@ -23,7 +23,7 @@ from torch import Tensor, nn
 
 from aiprod_components.diffusion.positions import audio_positions
 from aiprod_components.kernels.blocks import plain_norm
-from aiprod_components.models.aiprod_v2.backbone import Context, HybridBackbone, Shared, Tokens, patch_grid
+from aiprod_components.models.aiprod_v2.backbone import BlockInputs, Context, HybridBackbone, Tokens, patch_grid
 from aiprod_components.models.configs import AudioStreamConfig
 
 POOLED_SIDE = 4  # frames of any size are pooled to POOLED_SIDE x POOLED_SIDE cells for the audio stream
@@ -150,7 +150,7 @@ class SoundStream(nn.Module):
         self,
         backbone: HybridBackbone,
         streams: Sequence[Tensor],
-        shared_by_stream: Sequence[Shared],
+        shared_by_stream: Sequence[BlockInputs],
         alignment: TimeAlignment,
         self_attention_scales: Float[Tensor, "B K"] | None,
         joined: Float[Tensor, " B"] | None,

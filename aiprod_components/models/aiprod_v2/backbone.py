@@ -205,7 +205,7 @@ class Prompt(NamedTuple):
         return Prompt(F.pad(self.embeds, (0, 0, 0, missing)), F.pad(self.mask, (0, missing)))
 
 
-class Shared(NamedTuple):
+class BlockInputs(NamedTuple):
     """What all blocks of a pass get besides the tokens. `grid` is that of the patches, which cover `columns` latents.
 
     `latents` are the values of the grid's tokens, where the backbone passes them on.
@@ -219,7 +219,7 @@ class Shared(NamedTuple):
     columns: int
     latents: Float[Tensor, "B G C"] | None
 
-    def select(self, rows: list[int]) -> "Shared":
+    def select(self, rows: list[int]) -> "BlockInputs":
         """Return the same for these rows of the batch."""
         cos, sin = self.rope
         embeds, mask = self.prompt
@@ -344,7 +344,7 @@ class HybridBackbone(nn.Module):
         x = self.relate(0, x, shared, self_attention_scales)
         return self.end(self.after_first(x, shared, self_attention_scales), shared)
 
-    def begin(self, tokens: Tokens, context: Context) -> tuple[Float[Tensor, "B N W"], Shared]:
+    def begin(self, tokens: Tokens, context: Context) -> tuple[Float[Tensor, "B N W"], BlockInputs]:
         """Return the tokens at the backbone's width, and what all blocks share."""
         columns = tokens.grid[2]
         tokens = merge_into_patches(tokens, self.config.patch)
@@ -359,26 +359,26 @@ class HybridBackbone(nn.Module):
         x = self.enter(tokens.values)
         if self.config.input_scale != 1:
             x = x * self.config.input_scale
-        return x, Shared(embedded, time, self.rotary(tokens.positions), prompt, tokens.grid, columns, latents)
+        return x, BlockInputs(embedded, time, self.rotary(tokens.positions), prompt, tokens.grid, columns, latents)
 
-    def relate(self, index: int, x: Tensor, shared: Shared, self_attention_scales: Float[Tensor, "B K"] | None = None) -> Tensor:
+    def relate(self, index: int, x: Tensor, shared: BlockInputs, self_attention_scales: Float[Tensor, "B K"] | None = None) -> Tensor:
         """Apply one attention block."""
         scales = None if self_attention_scales is None else self_attention_scales[:, index]
         return self.attention_blocks[index](x, shared.time, shared.rope, shared.prompt, scales)
 
-    def after_first(self, x: Tensor, shared: Shared, self_attention_scales: Float[Tensor, "B K"] | None = None) -> Tensor:
+    def after_first(self, x: Tensor, shared: BlockInputs, self_attention_scales: Float[Tensor, "B K"] | None = None) -> Tensor:
         """Apply all blocks after the first."""
         for index in range(1, len(self.attention_blocks)):
             x = self.relate(index, x, shared, self_attention_scales)
         return self.convolve(x, shared)
 
-    def convolve(self, x: Tensor, shared: Shared) -> Tensor:
+    def convolve(self, x: Tensor, shared: BlockInputs) -> Tensor:
         """Apply the convolution blocks."""
         for block in self.convolution_blocks:
             x = block(x, shared.time, shared.grid)
         return x
 
-    def end(self, x: Float[Tensor, "B N W"], shared: Shared) -> Float[Tensor, "B G C"]:
+    def end(self, x: Float[Tensor, "B N W"], shared: BlockInputs) -> Float[Tensor, "B G C"]:
         """Predict the velocity of the grid's latents from the last block's result."""
         size = math.prod(shared.grid)
         groups = math.ceil(shared.embedded.shape[1] * size / x.shape[1])  # without those of guides

@@ -26,12 +26,12 @@ NETWORKS: dict[str, Any] = {
 }
 
 
-def load_network(config_class: Any, path: Path, *, narrowed: Layers | None = None) -> nn.Module:
-    """Load `path`.safetensors for inference. Weights are FP32, except those of the layers that `narrowed` selects: BF16.
+def load_network(config_class: Any, path: Path, *, bfloat16_layers: Layers | None = None) -> nn.Module:
+    """Load `path`.safetensors for inference. The layers that `bfloat16_layers` selects are BF16, all others FP32.
 
     Raises CheckpointError, which names the file and the fix.
     """
-    return load_model(NETWORKS[config_class.network], config_class, path, narrowed=narrowed)
+    return load_model(NETWORKS[config_class.network], config_class, path, bfloat16_layers=bfloat16_layers)
 
 
 def random_network(config: Any) -> nn.Module:

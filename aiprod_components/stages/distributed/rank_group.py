@@ -6,7 +6,7 @@ out of device memory or refuses the call, only that call fails (`rank_votes.py`)
 whole group, so that no rank waits forever.
 
 Subgroups of the ranks can take the sampler steps of different videos at once (`subgroup_steps.py`). Stages that share a
-process also share one group, and take turns using it (`OneGroup`).
+process also share one group, and take turns using it (`SharedRankGroup`).
 """
 
 import gc
@@ -61,7 +61,7 @@ def without_compiling() -> Iterator[None]:
 
 
 @runtime_checkable
-class Shared(Protocol):
+class Shardable(Protocol):
     """The object of which every rank holds a copy, usually a network.
 
     It must call `rank_votes.vote_ready` before each collective operation, to learn whether another rank has failed.
@@ -72,7 +72,7 @@ class Shared(Protocol):
         ...
 
 
-Factory = Callable[[torch.device], Shared]
+Factory = Callable[[torch.device], Shardable]
 """Makes the shared object on a rank's device. It is pickled and sent to each rank."""
 
 
@@ -112,7 +112,7 @@ Launch = Callable[[Factory, RankSetup], RankHandle]
 
 
 @dataclass(eq=False)
-class OneGroup:
+class SharedRankGroup:
     """Lets several stages have the same ranks. The first one to load starts them."""
 
     group: "RankGroup | None" = None
@@ -129,12 +129,12 @@ class Ranks:
     launch: Launch
     timeout: float = 300.0
     share: Callable[[Message], Any] = lambda message: message
-    joint: OneGroup | None = None
+    joint: SharedRankGroup | None = None
 
 
 @dataclass(frozen=True)
 class ShardedHandle:
-    """One of a group's `Shared` objects: the number by which every rank knows it, and rank 0's copy of it."""
+    """One of a group's `Shardable` objects: the number by which every rank knows it, and rank 0's copy of it."""
 
     number: int
     local: Any

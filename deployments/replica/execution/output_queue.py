@@ -18,7 +18,7 @@ from torch import Tensor
 
 from aiprod_components.errors import CancelledError
 from aiprod_components.stage_table import MAX_HOST_CALLS
-from aiprod_components.stages.base import Unfinished
+from aiprod_components.stages.base import UnfinishedResult
 from deployments.config.settings import HOST_BYTES
 from deployments.replica.execution.host_threads import HostThreads, signal_host_watchdog
 
@@ -56,7 +56,7 @@ class OutputFinishers:
 
     def hand_over(
         self,
-        made: Unfinished[Any],
+        made: UnfinishedResult[Any],
         *,
         check: Callable[[], None] = lambda: None,
         beat: Callable[[], None] = lambda: None,

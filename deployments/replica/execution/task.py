@@ -24,7 +24,7 @@ from aiprod_components.stages.base import (
     PreparingStage,
     SharedStage,
     SteppedStage,
-    Unfinished,
+    UnfinishedResult,
     end_steps,
     finish_in_this_thread,
     last_step,
@@ -200,7 +200,7 @@ class Task:
         if self.host is None:
             return self.stage.run(call, progress)
         made = cast(FinishingStage, self.stage).compute(call, progress)
-        if isinstance(made, Unfinished) and self.host.is_worth_a_thread(made.nbytes):
+        if isinstance(made, UnfinishedResult) and self.host.is_worth_a_thread(made.nbytes):
             return self.host.finishers.hand_over(made, check=self.progress.check, beat=progress.between)
         return finish_in_this_thread(made)
 

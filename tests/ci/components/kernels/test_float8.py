@@ -7,9 +7,9 @@ from torch import nn
 from aiprod_components.kernels import float8
 from aiprod_components.kernels.float8 import (
     FP8_DTYPE,
+    DequantizingConv3d,
+    DequantizingLinear,
     Float8Linear,
-    WidenedConv3d,
-    WidenedLinear,
     dequantize_weight,
     quantize_weight,
     round_stochastically,
@@ -40,7 +40,7 @@ def test_weights_that_were_float8_are_not_rounded_again():
 def test_a_widened_layer_stays_near_and_passes_gradients_on(is_linear):
     torch.manual_seed(0)
     layer = nn.Linear(64, 48) if is_linear else nn.Conv3d(8, 8, 3, padding=1)
-    narrow = WidenedLinear(layer) if is_linear else WidenedConv3d(layer)
+    narrow = DequantizingLinear(layer) if is_linear else DequantizingConv3d(layer)
     x = torch.randn(2, 8, 3, 4, 64, requires_grad=True)
     results = [each(x) for each in (narrow, layer)]
     gradients = [torch.autograd.grad(each.square().sum(), x)[0] for each in results]

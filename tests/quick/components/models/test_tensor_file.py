@@ -10,7 +10,7 @@ from safetensors import SafetensorError, safe_open
 from safetensors.torch import save, save_file
 
 from aiprod_components.errors import CheckpointError, FileChangingError
-from aiprod_components.models.tensor_file import DTYPES, OWN_PAGES, TensorFile
+from aiprod_components.models.tensor_file import DTYPES, MIN_MAPPED_BYTES, TensorFile
 from testbed.models.true_sizes import write_header
 
 WHOLE = save({"b": torch.ones(2, 3), "a": torch.arange(4, dtype=torch.int16), "none": torch.ones(0)}, {"note": "ä"})
@@ -29,7 +29,7 @@ def bits(tensor):
 
 def test_every_dtype_and_shape_comes_back_as_it_was_saved(file):
     draw = torch.Generator().manual_seed(0)
-    tensors = {"large": torch.randn(OWN_PAGES // 4 + 3, generator=draw)}
+    tensors = {"large": torch.randn(MIN_MAPPED_BYTES // 4 + 3, generator=draw)}
     for name in filter(None, (each.in_torch for each in DTYPES.values())):
         numbers = torch.randint(2 if name == "bool" else 256, (48,), generator=draw, dtype=torch.uint8).view(getattr(torch, name))
         tensors |= {name: numbers.view(2, 3, -1), f"{name} alone": numbers[0].clone(), f"{name} empty": numbers[:0].clone().view(0, 5)}
@@ -97,7 +97,7 @@ def test_a_change_leaves_what_was_read_and_refuses_the_rest(file, change):
 
 
 def test_a_large_tensor_that_is_partly_a_hole_has_its_numbers(file):
-    write_header(file, {"a": [OWN_PAGES], "b": [OWN_PAGES]})
+    write_header(file, {"a": [MIN_MAPPED_BYTES], "b": [MIN_MAPPED_BYTES]})
     with file.open("r+b") as content:
         content.seek(-2, os.SEEK_END)
         content.write(b"\x80\x3f")  # 1 in bfloat16

@@ -13,7 +13,7 @@ import torch
 
 from aiprod_components.errors import NotReadyError, UnavailableError
 from aiprod_components.plan import Call, Work
-from aiprod_components.stages.base import Unfinished
+from aiprod_components.stages.base import UnfinishedResult
 from deployments.config.settings import FamilyArgs
 from deployments.messages.orders import Order
 from deployments.replica.execution import host
@@ -79,7 +79,7 @@ class Phased:
             self._enter(call, "finish", progress)
             return join(pieces)
 
-        return Unfinished(pieces(), finish, PIECE * call.pieces)
+        return UnfinishedResult(pieces(), finish, PIECE * call.pieces)
 
     def _enter(self, call, phase, progress):
         here = call.name, phase
@@ -222,7 +222,7 @@ def test_the_device_shows_life_while_it_waits_for_the_host():
     finishers = OutputFinishers()
     finishers.max_bytes = PIECE
     alive = threading.Event()
-    made = Unfinished(map(piece, range(3)), lambda pieces: alive.wait(TIMEOUT) and join(pieces), 3 * PIECE)
+    made = UnfinishedResult(map(piece, range(3)), lambda pieces: alive.wait(TIMEOUT) and join(pieces), 3 * PIECE)
     assert finishers.hand_over(made, beat=alive.set).result(TIMEOUT) == "012"
 
 
@@ -235,8 +235,8 @@ def test_a_call_that_is_repeated_after_running_out_of_memory_has_each_piece_once
     finishers.max_bytes = PIECE
     finished = []
     with pytest.raises(torch.OutOfMemoryError):
-        finishers.hand_over(Unfinished(too_large(), lambda pieces: finished.append(join(pieces)), PIECE))
-    assert finishers.hand_over(Unfinished(map(piece, range(3)), join, PIECE)).result(TIMEOUT) == "012"
+        finishers.hand_over(UnfinishedResult(too_large(), lambda pieces: finished.append(join(pieces)), PIECE))
+    assert finishers.hand_over(UnfinishedResult(map(piece, range(3)), join, PIECE)).result(TIMEOUT) == "012"
     assert not finished
 
 

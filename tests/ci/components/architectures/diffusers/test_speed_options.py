@@ -25,7 +25,7 @@ from aiprod_components.architectures.hf.prepare import prepare_transformer
 from aiprod_components.errors import ConfigError
 from aiprod_components.local import LocalStages
 from aiprod_components.stages import make_stage
-from aiprod_components.stages.distributed.rank_group import Factory, Ranks, Shared
+from aiprod_components.stages.distributed.rank_group import Factory, Ranks, Shardable
 from testbed.models.tiny_diffusers import MODELS
 from tests.support.compiling import captured_only
 from tests.support.components.architectures.diffusers.asking import Served
@@ -228,7 +228,7 @@ def test_compiled_blocks_are_skipped_by_the_cache_as_plain_ones(folder_of: Folde
     assert apart(compiled(), plain()) == 0 < apart(whole(), plain()) and counters["stats"]["unique_graphs"]
 
 
-def made_without_machine_code(factory: Factory, device: torch.device) -> Shared:
+def made_without_machine_code(factory: Factory, device: torch.device) -> Shardable:
     torch.compiler.set_stance(force_backend="eager")
     return factory(device)
 

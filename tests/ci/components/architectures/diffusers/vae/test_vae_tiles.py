@@ -19,7 +19,7 @@ from aiprod_components.architectures.ltx2.tiles import LATENT_SCALE, fit_tile
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.devices.vae_memory import NO_BUDGET, MemoryBudget
 from aiprod_components.errors import CancelledError
-from aiprod_components.models.tile_choice import WORKSPACE, Cut, choose_size, find_cuts
+from aiprod_components.models.tile_choice import WORKSPACE_FACTOR, Cut, choose_size, find_cuts
 from aiprod_components.models.tiling import tiles_along
 from aiprod_components.stages import make_stage, vae_memory
 from aiprod_components.stages.video_file import in_bytes
@@ -46,7 +46,7 @@ from tests.support.small_videos import CPU
 )
 def test_only_memory_and_ranks_ask_for_tiles(planned: int, most: int, is_modest: bool, ranks: int, expected: tuple[int, int]):
     cuts = [[Cut(1, 1)], *(find_cuts(side, small=16, overlap=4) for side in (44, 80))]
-    room = MemoryBudget(WORKSPACE * planned, WORKSPACE * most)
+    room = MemoryBudget(WORKSPACE_FACTOR * planned, WORKSPACE_FACTOR * most)
     assert choose_size(cuts, lambda size: size[1] * size[2], room, is_modest=is_modest, ranks=ranks) == (1, *expected)
 
 
