@@ -43,15 +43,16 @@ FAMILIES = {name: architecture for architecture in ARCHITECTURES.values() for na
 EXTRA_ARCHITECTURE_VARIABLE = "AIPROD_ARCHITECTURE"
 
 VALID_NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,62}")  # a valid model name
-# The config args whose values may name something on the Hugging Face Hub: some of the args that all models accept
-# (`COMMON_ARGS`), and some options of each architecture.
+_NON_HUB_ARGS = ("watermark", "flow_estimator", *ACCELERATION_ARGS, *LORA_BUDGET_ARGS, *ENCODING_ARGS)
+# The config args whose values may name something on the Hugging Face Hub: some of the args that all models accept,
+# and some options of each architecture.
 HUB_ARGS = (
-    *(key for key in COMMON_ARGS if key not in ("watermark", "flow_estimator", *ACCELERATION_ARGS, *LORA_BUDGET_ARGS, *ENCODING_ARGS)),
-    *(key for each in ARCHITECTURES.values() for key in each.options.hub_options),
+    *(key for key in COMMON_ARGS if key not in _NON_HUB_ARGS),
+    *(key for architecture in ARCHITECTURES.values() for key in architecture.options.hub_options),
 )
 RESERVED_NAMES = ("api",)  # names that no model may take: `api` is the API's Serve application
-# A `cache` threshold above this value gets a warning. The miniature loses quality from 0.2; other models may tolerate
-# more.
+# The option `cache` is the threshold of the block cache: the higher it is, the more blocks are skipped. Above this value
+# the operator gets a warning. The demo model (the miniature) loses quality from 0.2; other models may tolerate more.
 HIGH_CACHE_THRESHOLD = 0.5
 
 

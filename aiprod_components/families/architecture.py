@@ -19,22 +19,35 @@ if TYPE_CHECKING:
 F = TypeVar("F")
 T = TypeVar("T")
 
-# The args that limit the LoRA caches on the GPU and in RAM. "Args" are the keys of a family's `args` in the Serve
-# config.
+# An "arg" is a key under a family's `args` in the Serve config. These two limit the LoRA caches on the GPU and in RAM.
 LORA_BUDGET_ARGS = ("lora_gpu_bytes", "lora_host_bytes")
 ACCELERATION_ARGS = ("acceleration", "magnitudes")  # the args that configure step skipping
 # The args that an operator can give to any family, in addition to the options of its architecture.
 COMMON_ARGS = (
     *LORA_BUDGET_ARGS,
-    *("weights", "loras", "prompt_enhancer", "depth_estimator", "pose_estimator", "flow_estimator", "reward", "watermark"),
+    "weights",
+    "loras",
+    "prompt_enhancer",
+    "depth_estimator",
+    "pose_estimator",
+    "flow_estimator",
+    "reward",
+    "watermark",
     *ENCODING_ARGS,
     *ACCELERATION_ARGS,
     "tiny_decoder",
 )
 # The pipelines of architectures that use AIPROD's own samplers, conditioning and guidance.
 OWN_SAMPLER_PIPELINES = (
-    *("ti2vid_two_stages", "ti2vid_one_stage", "distilled", "ic_lora", "keyframe_interpolation"),
-    *("retake", "audio_to_video", "text_to_audio", "optical_flow"),
+    "ti2vid_two_stages",
+    "ti2vid_one_stage",
+    "distilled",
+    "ic_lora",
+    "keyframe_interpolation",
+    "retake",
+    "audio_to_video",
+    "text_to_audio",
+    "optical_flow",
 )
 
 

@@ -46,12 +46,16 @@ if TYPE_CHECKING:
 F = TypeVar("F", bound="Family")
 
 RANDOM_WEIGHTS = "random"  # the value of `weights` that selects random weights, for measurements only
-NO_ACCELERATION, REGULAR_ACCELERATION = ACCELERATIONS = ("none", "regular")  # the values of a request's `acceleration`
+# The values of a request's `acceleration`. "regular" trades some quality for speed, for example by step skipping.
+NO_ACCELERATION = "none"
+REGULAR_ACCELERATION = "regular"
+ACCELERATIONS = (NO_ACCELERATION, REGULAR_ACCELERATION)
 # Glob patterns of the files that the reward model VideoReward needs.
 VIDEO_REWARD_FILES = ("model_config.json", "checkpoint-*/model.pth", "prompt_template.py", "base/config.json", "base/tokenizer.json")
 REFINING_STAGES = ("upsampler", "refiner")  # stages that only some pipelines use; a family can be served without their weights
 FLOW_STAGE = "optical_flow"  # the name of the optical flow stage
-# The stage that runs each helper model, keyed by the arg that names the model.
+# A helper model is an optional extra network, such as a depth estimator. This maps the config key that names one to the
+# stage that runs it.
 HELPER_MODEL_STAGES = {
     "prompt_enhancer": "prompt_enhancer",
     "depth_estimator": "vae_encoder",
@@ -224,7 +228,8 @@ class Family(LoraLookup):
                 fetch_model(name)
         if stage == FLOW_STAGE and self.flow_estimator is not None:
             self.flow_estimator.fetch()
-        for file in self.lora_files.values() if self.hub_names and stage.startswith(COMPONENTS) else ():
+        may_use_hub_loras = self.hub_names and stage.startswith(COMPONENTS)
+        for file in self.lora_files.values() if may_use_hub_loras else ():
             if name := self.hub_names.get(file):
                 name.fetch([""])
 
@@ -381,7 +386,7 @@ class Family(LoraLookup):
         """Return the folder of the depth estimation model. Raises InvalidRequestError when the family has none."""
         if self.depth_estimator is None:
             raise InvalidRequestError(
-                f"control depth needs a model that finds it, and {self.name} is served without one; send pictures of the depth as "
+                f"control depth needs a model that finds it, and {self.name} is served without one; send depth maps as "
                 "reference_video, with reference_shows=control, or name the folder of one as depth_estimator in the family's args",
                 field="control",
             )
@@ -392,7 +397,9 @@ class Family(LoraLookup):
         """The files of all LoRAs by name, as they are now. One in `lora_folder` replaces one of the same name beside the weights."""
         if "loras" in self.unsupported_fields:
             return {}
-        folders = [*([] if self.weights is None else [self.weights / "loras"]), *([] if self.lora_folder is None else [self.lora_folder])]
+        folders = [] if self.weights is None else [self.weights / "loras"]
+        if self.lora_folder is not None:
+            folders.append(self.lora_folder)
         files = (file for folder in folders for file in sorted(folder.glob("*.safetensors")))
         found = {
             file.stem: file for file in files if file in self.hub_names or file.parent not in self.hub_names

@@ -31,12 +31,16 @@ def normalize_phrases(phrases: Iterable[str]) -> tuple[str, ...]:
     between words.
     """
     forms = [form for form in map(_normalize_phrase, phrases) if form.strip()]
-    return tuple(form if unicodedata.name(form[1], "").startswith("LATIN") else form.strip() for form in forms)
+    return tuple(form if _is_latin(form.lstrip()[0]) else form.strip() for form in forms)
+
+
+def _is_latin(character: str) -> bool:
+    return unicodedata.name(character, "").startswith("LATIN")
 
 
 @cache
 def _normalize_phrase(phrase: str) -> str:
-    """Return `spaced(phrase)`, cached. Phrases repeat across families; prompts are not cached."""
+    """Normalize a phrase, and cache the result, since all families search for the same phrases."""
     return normalize_text(phrase)
 
 

@@ -9,10 +9,13 @@ from aiprod_components.values import LatentGrid
 class Chaining:
     """How long videos are split into chunks.
 
-    A chunk has at most `window` frames and lasts at most `seconds`. It begins with the last `overlap` latent frames of the
-    previous chunk, which is decoded for that purpose. The decoded frames are reused for the final video, up to
-    `decoded_bytes` in total; later chunks are decoded again. `has_equal_chunks` spreads the frames evenly over the same
-    number of chunks, which is faster, because attention is quadratic in a chunk's length.
+    - `window`, `seconds`: the max number of frames in a chunk, and its max duration.
+    - `overlap`: how many latent frames at the start of a chunk repeat the end of the previous chunk. To get them, the
+      previous chunk is decoded and its last frames are encoded again.
+    - `decoded_bytes`: how many bytes of such decoded chunks are kept for the final video. Chunks beyond this limit are
+      decoded a second time.
+    - `has_equal_chunks`: whether to make the chunks equally long, instead of filling all but the last. That is faster,
+      because attention is quadratic in a chunk's length.
     """
 
     window: int
@@ -26,12 +29,14 @@ class Chaining:
         longest = int(self.seconds * frame_rate + 1e-6)
         # At a low frame rate the overlap alone can last `seconds`, but every chunk must add frames.
         shortest = grid.frames_in(self.overlap + 1)
-        return max(min(self.window, grid.frames_in((longest - 1) // grid.time + 1)), shortest)
+        latent_frames = (longest - 1) // grid.time + 1
+        return max(min(self.window, grid.frames_in(latent_frames)), shortest)
 
     def spans(self, num_frames: int, grid: LatentGrid, *, frame_rate: float, extends: tuple[int, ...] = ()) -> list[tuple[int, int]]:
         """Return each chunk's first frame and the frame after its last, in as few chunks as possible.
 
-        `extends` are the lengths of the videos that this one continues, the shortest first. Their chunks stay the same.
+        If the video extends earlier videos, `extends` has their frame counts, shortest first. The frames of each earlier
+        video are split as they were then.
         """
         window = self.window_at(frame_rate, grid)
         overlap = grid.frames_in(self.overlap)

@@ -46,7 +46,7 @@ class Component:
         return NetworkDescription(asdict(self._config_in(name, folder)), shapes_in(folder / f"{name}.safetensors"))
 
     def load(self, name: str, folder: Path | None, *, bfloat16_layers: "Layers | None" = None) -> "nn.Module":
-        """Load the network for inference. `bfloat16_layers` is passed on to `load_model`.
+        """Load the network for inference. `bfloat16_layers` selects the layers that are cast to BF16 while they are read.
 
         Raises CheckpointError naming the file and the fix.
         """

@@ -22,7 +22,7 @@ CODE_FOLDER = Path(__file__).parents[1]  # the folder of the package `aiprod_com
 NOT_EXECUTED_BY_STAGES = ("miniature", "pipelines")
 # The packages whose versions can change a result.
 PACKAGES = ("torch", "numpy", "transformers", "tokenizers", "av", "pillow", "diffusers", "ftfy")
-# Bytes, for `sample_of_file`: max size that is hashed whole, size of a sampled block, and stride between blocks.
+# `sample_of_file` hashes a small file whole. Of a larger file it hashes short samples, which are at most a stride apart.
 MAX_UNSAMPLED_BYTES = 16 << 20
 SAMPLE_BYTES = 4 << 10
 MAX_STRIDE_BYTES = 2 << 20

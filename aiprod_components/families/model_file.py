@@ -54,8 +54,9 @@ class VideoSize(Strict):
 class ModelFile(Strict):
     """The defaults of requests that suit how a model was trained.
 
-    `video` is the size at which stage 2 was trained; stage 1 was trained at half its width and height. Longer videos are
-    made in chunks of at most its number of frames. `shift` is added to the log-odds of the noise levels of guided steps.
+    `video` is the size at which stage 2 was trained; stage 1 was trained at half that width and height. Longer videos are
+    made in chunks of at most `video.num_frames`. `shift` is the timestep shift of guided sampling: it is added to the
+    logit of each noise level.
     """
 
     title: str

@@ -16,10 +16,8 @@ from aiprod_components.files.written_values import BOOLEAN_WORDS
 # Values of the option `precision`.
 FLOAT8 = "float8"  # weights are stored in float8 with a scale per row, and upcast for each call
 FLOAT8_PRODUCTS = "float8_products"  # the transformer's matrix products run in float8 too
-# `auto` lets AIPROD choose an option's value. `offload: group` keeps weights in RAM, and copies them to the GPU as
-# needed.
-AUTO = "auto"
-GROUP_OFFLOAD = "group"
+AUTO = "auto"  # as an option's value, lets AIPROD choose
+GROUP_OFFLOAD = "group"  # `offload: group` keeps weights in RAM, and copies them to the GPU as needed
 # `offload: conditioning` offloads only what a video needs once: the text encoder, and the layers that read only noise
 # levels.
 CONDITIONING_OFFLOAD = "conditioning"
@@ -84,7 +82,7 @@ class Options:
 def describe_missing_bfloat16(precision: str, gpu: str, *, way_out: str) -> str:
     """Return the error message for a precision that needs bfloat16, on a GPU that lacks it."""
     problem = f"precision {precision} needs attention in bfloat16, which the {gpu} lacks"
-    return f"{problem}; {way_out}, or use a card of compute capability 8.0 or later, such as an L4 or an RTX 3060"
+    return f"{problem}; {way_out}, or use a GPU of compute capability 8.0 or later, such as an L4 or an RTX 3060"
 
 
 def _reword_switch(given: object, check: ValidatorFunctionWrapHandler) -> float | None:
@@ -100,7 +98,9 @@ def _reword_switch(given: object, check: ValidatorFunctionWrapHandler) -> float 
 CacheThreshold = Annotated[
     float,
     WrapValidator(_reword_switch),
-    Field(description="Skip the other blocks when the first one's change differs from the last step's by less than this share; 0: never."),
+    Field(
+        description="Skip the other blocks when the first one's change differs from the last step's by less than this fraction; 0: never."
+    ),
 ]
 CudaGraphs = Annotated[
     bool,

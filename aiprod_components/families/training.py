@@ -52,9 +52,10 @@ class TrainedNetwork(Protocol):
     ) -> Float[Tensor, "B N C"]:
         """Return the predicted velocity of each token of `noisy`, whose noise levels are `levels`.
 
-        `reference` holds the clean latents of a reference video, for which nothing is predicted. `sound` holds audio tokens,
-        at the highest of each clip's `levels`; their velocities follow the video's in the result. `extra_inputs` holds the tensors
-        other than the latents that the architecture's `Codec` has made of the clips.
+        - `reference`: the clean latents of a reference video, for which nothing is predicted.
+        - `sound`: noisy audio tokens, whose noise level is the highest in their clip's `levels`. In the result, their
+          velocities follow those of the video tokens.
+        - `extra_inputs`: what `Codec.encode_clip` returned besides the latents, such as image embeddings.
         """
         ...
 

@@ -52,21 +52,25 @@ class FlowStage(PreparesSampling):
         fuser = load_backbone(family, component, device=device)  # holds the network, and fuses LoRAs into it
         self._family = family
         self._device = device
-        self._audio = None if audio_network is None or not family.makes_audio else load_audio_stream(family, audio_network, device=device)
+        self._audio = None
+        if audio_network is not None and family.makes_audio:
+            self._audio = load_audio_stream(family, audio_network, device=device)
         backbone = cast(HybridBackbone, fuser.model)
         self._patch = backbone.config.patch
         self._token_bytes = count_token_bytes([backbone])  # for estimates of working memory
         self._network = FlowNetwork(backbone, self._audio, grid=family.grid, device=device)
         self._loras = StageLoras(family, fuser)
         # Previews come from the tiny decoder if the model has one, and otherwise from its preview network.
-        self._tiny = load_tiny_decoder(family, device=device)
+        self._tiny_decoder = load_tiny_decoder(family, device=device)
         self._preview = load_shared(family, component, "preview", device=device) if family.has("preview") else None
 
     def run(
         self, call: Denoise | DenoiseAudio | Refine | Pause | ChooseDraft | PreparedSampling, progress: Progress
     ) -> Latents | AudioLatents:
-        bare_call = PreparedSampling.of(call).call
-        return choose_draft(self, bare_call, progress) if isinstance(bare_call, ChooseDraft) else run_steps(self, call, progress)
+        bare_call = PreparedSampling.of(call).call  # a prepared call wraps the call together with its initial noise
+        if isinstance(bare_call, ChooseDraft):
+            return choose_draft(self, bare_call, progress)
+        return run_steps(self, call, progress)
 
     def _draw_noise(self, call: Denoise | Refine) -> Tensor:
         """Draw a call's initial noise."""
@@ -91,7 +95,7 @@ class FlowStage(PreparesSampling):
         """Take one sampler step for each state. Raises ValueError unless all have the same `kind`."""
         if len({self.kind(state) for state in states}) != 1:
             raise ValueError(
-                "states of one step need one video shape, as many guide tokens, all or none a given sound, and if compiled the same LoRAs"
+                "states of one step need one video shape, as many guide tokens, all or none given audio, and if compiled the same LoRAs"
             )
         first = states[0]
         common = [use for use in first.loras if all(state.loras.count(use) == first.loras.count(use) for state in states)]
@@ -128,11 +132,11 @@ class FlowStage(PreparesSampling):
         audio = state.made_audio if state.sound is None else state.sound.x.cpu()
         if state.pictures is not None:
             return Latents(state.pictures.x.cpu(), audio)
-        assert audio is not None, "a request without pictures is for sound"
+        assert audio is not None, "a request without video is for audio"
         return AudioLatents(audio)
 
     def predict_result(self, before: FlowState, after: FlowState) -> Latents | AudioLatents:
-        assert after.pictures is not None, "a sound has no draft"
+        assert after.pictures is not None, "audio has no draft"
         return self.finish(replace(after, pictures=replace(after.pictures, x=_heading(before, after))))
 
     def save_checkpoint(self, state: FlowState) -> TensorTree:
@@ -148,8 +152,8 @@ class FlowStage(PreparesSampling):
         """Return small frames of the clean latents that the step predicted, evenly spaced from the first to the last."""
         if before.pictures is None or after.pictures is None:
             return None
-        if self._tiny is not None:
-            return self._tiny.preview(_heading(before, after))
+        if self._tiny_decoder is not None:
+            return self._tiny_decoder.preview(_heading(before, after))
         if self._preview is None:
             return None
         data = _heading(before, after)
@@ -160,7 +164,7 @@ class FlowStage(PreparesSampling):
 
 def _heading(before: FlowState, after: FlowState) -> Float[Tensor, "1 C T H W"]:
     """Return the clean latents that a step predicted."""
-    assert before.pictures is not None and after.pictures is not None, "only pictures are shown"
+    assert before.pictures is not None and after.pictures is not None, "only video has previews"
     velocity = None if after.done == after.total else after.pictures.velocity
     return after.pictures.x if velocity is None else before.pictures.x - before.pictures.levels(before.done) * velocity
 

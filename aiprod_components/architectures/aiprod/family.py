@@ -50,7 +50,8 @@ class AiprodFamily(Family):
     @property
     def unsupported_fields(self) -> Mapping[str, str]:
         """The request fields that this model does not support, each with its error message."""
-        return {"modality_direction": f"in {self.name} only one of sound and pictures follows the other; leave it out"}
+        # `modality_direction` chooses which direction of audio-video attention is guided. This model has only one.
+        return {"modality_direction": f"in {self.name} only one of audio and video follows the other; leave it out"}
 
     @property
     def float8_fractions(self) -> Mapping[str, float]:

@@ -68,7 +68,7 @@ class FlowNetwork:
         context = self._context(rows, video=video)
         block_mask = self._block_mask(rows)
         if images is None:
-            assert self._audio is not None and audio is not None, "a row has pictures or sound"
+            assert self._audio is not None and audio is not None, "a row has video or audio"
             return [RowPrediction(None, part) for part in _audios(self._audio.sound(audio, context))]
         if self._audio is None or audio is None:
             return [RowPrediction(part, None) for part in _clips(self._backbone(images, context, block_mask), images.grid)]

@@ -19,7 +19,6 @@ RECOMPILE_LIMIT = 64  # recompilation limit of a block; beyond PyTorch's default
 
 def read_backbone(family: AiprodFamily, name: str, *, device: torch.device) -> HybridBackbone:
     """Load a backbone into RAM, prepared for `device`. For BF16, layers are cast while they are read."""
-    # `bfloat16_layers` selects the layers to cast to BF16: the blocks' linear layers and convolutions (`_matmul_layers`).
     is_bfloat16 = dtype_of_blocks(family.options, device) == torch.bfloat16
     backbone = family.load(name, bfloat16_layers=_matmul_layers if is_bfloat16 else None)
     return prepare_backbone(cast(HybridBackbone, backbone), family.options, device=device)

@@ -102,7 +102,7 @@ class FlowState:
 
     def noisy_guides(self, levels: Float[Tensor, "1 1 T H W"]) -> GuideTokens:
         """Return the guides with the noise that they have when the video is at these noise levels."""
-        assert self.pictures is not None, "guides are for pictures"
+        assert self.pictures is not None, "guides are for video"
         sigma = levels.max() / self.pictures.mask.max().clamp(min=1e-6)  # of a position without pins
         level = self.guides.levels * sigma
         values = add_noise(self.guides.values, noise=self.guide_noise, sigma=rearrange(level, "b n -> b n 1"))
@@ -179,7 +179,7 @@ def _pin_audio(call: Denoise | DenoiseAudio | Refine, audio: AudioStreamConfig, 
 
 def _audio_of(pin: AudioPin) -> Float[Tensor, "1 A l 1"]:
     audio = cast(Latents | AudioLatents, pin.sound).audio
-    assert audio is not None, "pinned latents have sound"
+    assert audio is not None, "pinned latents have audio"
     return audio[:, :, slice(*pin.part)]
 
 

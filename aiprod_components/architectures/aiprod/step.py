@@ -17,27 +17,30 @@ class RunningStep(GuidedStep):
 
     def __init__(self, state: FlowState, *, is_cached: bool) -> None:
         def start(stream: Stream | None, guidance: Guidance) -> StreamStep | None:
-            return stream and StreamStep(stream, stream.start_step(state.done, sampling=sampling), guidance, _guide)
+            if stream is None:
+                return None
+            return StreamStep(stream, stream.start_step(state.done, sampling=sampling), guidance, _guide)
 
         sampling = state.sampling
         # A request for audio alone applies its main guidance to the audio.
         audio_guidance = sampling.guidance if state.pictures is None else sampling.audio_guidance
-        streams = start(state.pictures, sampling.guidance), start(state.sound, audio_guidance)
-        super().__init__(streams, sampling, state.done, state.block_cache, is_cached=is_cached)
+        video_step = start(state.pictures, sampling.guidance)
+        audio_step = start(state.sound, audio_guidance)
+        super().__init__((video_step, audio_step), sampling, state.done, state.block_cache, is_cached=is_cached)
         self._state = state
 
     def _query(self, step: StreamStep) -> Query:
         """Return the latents and noise levels at which a stream's sampler needs the next prediction.
 
-        One stream may finish its step before the other, and then has its result in `point`. While it waits, it
-        supplies these new latents at the next step's noise levels.
+        A sampler may need several predictions in one step, so one stream can finish before the other. A finished stream
+        has its result in `step.point`. The network still needs both streams, so it gets that result as input.
         """
         return step.query if step.point is None else Query(step.point.x, step.stream.levels(self._state.done + 1))
 
     def rows(self) -> list[Row]:
         """Return one batch row for each guidance pass."""
         state = self._state
-        images, audio = (step and self._query(step) for step in self._streams)
+        images, audio = (None if step is None else self._query(step) for step in self._streams)
         guides = state.guides if images is None else state.noisy_guides(images.sigma)
         return [
             Row(
@@ -45,8 +48,8 @@ class RunningStep(GuidedStep):
                 audio,
                 guides,
                 *self._prompt(kind),
-                skipped_blocks=state.sampling.guidance.stg_blocks if kind == "perturbed" else (),
-                has_cross_attention=kind != "isolated",
+                skipped_blocks=state.sampling.guidance.stg_blocks if kind == "perturbed" else (),  # skip guidance (STG)
+                has_cross_attention=kind != "isolated",  # an isolated pass predicts video and audio separately
                 loras=state.loras,
                 computed=self.reusable_residuals(kind),
                 group=state.group,

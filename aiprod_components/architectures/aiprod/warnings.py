@@ -29,13 +29,15 @@ def warn_of_request(family: Family, request: VideoRequest, plan: Plan) -> list[s
     # Whether a camera LoRA has to move the camera, with no input video to follow.
     needs_camera_move = request.has_images and input_video is None and _moves_camera(request, family)
     has_media = bool(images) or isinstance(request, Retake | ICLora)
-    warnings = (
-        warn_of_prompts(prompts, loras=[lora.name for lora in request.loras] if isinstance(request, WithLoras) else []),
-        warn_of_images(images),
-        None if input_video is None else warn_of_footage(input_video),
-        warn_of_camera(request.prompt, is_given_plain=is_plain(images[0]) if images else None) if needs_camera_move else None,
-        warn_of_draft(without_pause(plan), video=request.video, sides=request.sides(family), has_media=has_media),
-    )
+    lora_names = [lora.name for lora in request.loras] if isinstance(request, WithLoras) else []
+    warnings = [warn_of_prompts(prompts, loras=lora_names), warn_of_images(images)]
+    if input_video is not None:
+        warnings.append(warn_of_footage(input_video))
+    if needs_camera_move:
+        # A camera move cannot be seen on a plain background. None: the request has no image to tell.
+        has_plain_background = is_plain(images[0]) if images else None
+        warnings.append(warn_of_camera(request.prompt, is_given_plain=has_plain_background))
+    warnings.append(warn_of_draft(without_pause(plan), video=request.video, sides=request.sides(family), has_media=has_media))
     return list(filter(None, warnings))
 
 

@@ -14,19 +14,24 @@ from aiprod_components.stages import OPTICAL_FLOW, PROMPT_ENHANCER
 
 
 def _half_of_vae(half: str, family: Any) -> str | None:
-    """Return which half of Wan's VAE (encoder or decoder) a stage loads and rebuilds, or None if it uses the whole VAE."""
+    """Return which half of Wan's VAE (encoder or decoder) a stage replaces by our faster one, or None if the VAE stays as it is.
+
+    The option `reference` asks for diffusers' unchanged networks.
+    """
     is_wan = family.parts.get("vae") == ("diffusers", "AutoencoderKLWan")
     return half if is_wan and not family.options.reference else None
 
 
 def _attention_of(family: Any) -> str | None:
     """Return the name of the sparse attention that a denoiser builds into its transformers, if any."""
-    return family.sparse and f"{family.sparse.method.title} {family.sparse.sparsity}"
+    if family.sparse is None:
+        return None
+    return f"{family.sparse.method.title} {family.sparse.sparsity}"
 
 
-# In a `StageCode`, the tuple lists name prefixes: the stage loads every part of the model whose name starts with one
-# of them. `exists` says whether a model has the stage, `can_batch` whether it batches requests, and `can_shard` whether it
-# can span several GPUs. `modification` names how the stage modifies its network after loading.
+# Each `StageCode` names the stage's class, and then prefixes of the model's subfolders: the stage loads every subfolder
+# whose name starts with one of them. `modification` says how the stage changes its network after loading. Stages in one
+# process share a network only if they change it alike.
 ARCHITECTURE = Architecture[Family](
     name="diffusers",
     recognizes=lambda args: args.get("weights", RANDOM_WEIGHTS) != RANDOM_WEIGHTS,

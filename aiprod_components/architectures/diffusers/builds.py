@@ -9,8 +9,14 @@ from dataclasses import dataclass, replace
 
 # The transformer arguments with a batch dimension: one row for each request, or for each guidance pass.
 BATCHED_ARGUMENTS = (
-    *("hidden_states", "timestep", "guidance", "control_hidden_states"),
-    *("encoder_hidden_states", "encoder_hidden_states_image", "encoder_attention_mask", "pooled_projections"),
+    "hidden_states",
+    "timestep",
+    "guidance",
+    "control_hidden_states",
+    "encoder_hidden_states",
+    "encoder_hidden_states_image",
+    "encoder_attention_mask",
+    "pooled_projections",
 )
 
 

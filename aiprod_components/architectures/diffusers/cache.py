@@ -38,17 +38,16 @@ def running_blocks(runner: BlockRunner, transformer: Any, layout: TransformerLay
 
     early = _EarlyTokens(text_first=layout.text_first)
     # The tokens that a block returns, in order. `layout.stream` is the index of the video tokens.
-    returns = (
-        [VIDEO_ARGUMENT]
-        if not layout.has_text
-        else [PROMPT_ARGUMENT, VIDEO_ARGUMENT]
-        if layout.stream
-        else [VIDEO_ARGUMENT, PROMPT_ARGUMENT]
-    )
+    if not layout.has_text:
+        returns = [VIDEO_ARGUMENT]
+    elif layout.stream == 0:
+        returns = [VIDEO_ARGUMENT, PROMPT_ARGUMENT]
+    else:
+        returns = [PROMPT_ARGUMENT, VIDEO_ARGUMENT]
     with ExitStack() as routes:
         if runner.is_skipped:
             routes.enter_context(intercept_blocks(block_lists(layout.early_blocks, layout.text_blocks), _unchanged))
-            # A control hint for the last block's output is not part of the cached result, so it must be computed again.
+            # Skip the control blocks too, unless one adds a hint after the last main block: the cache lacks that hint.
             if layout.control_blocks and len(transformer.blocks) - 1 not in transformer.config.vace_layers:
                 routes.enter_context(intercept_blocks(block_lists(layout.control_blocks), _no_hint))
         elif not runner.is_inactive and not runner.threshold:  # this pass is cached so that a later one can be skipped
@@ -75,7 +74,8 @@ class _EarlyTokens:
             return entered
         (joined,) = entered
         count = self._tokens.shape[1]
-        return (torch.cat((joined[:, :-count], self._tokens) if self._text_first else (self._tokens, joined[:, count:]), dim=1),)
+        parts = (joined[:, :-count], self._tokens) if self._text_first else (self._tokens, joined[:, count:])
+        return (torch.cat(parts, dim=1),)
 
 
 def _unchanged(block: nn.Module, *args: Any, **kwargs: Any) -> Any:

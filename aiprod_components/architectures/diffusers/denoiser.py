@@ -58,8 +58,8 @@ class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
         self._family = family
         self._device = device
         # Previews come from the tiny decoder if there is one, and otherwise from a map of latents to colours.
-        self._tiny = load_tiny_decoder(family, device=device)
-        self._colours = None if self._tiny else load_colour_map(family, _fit_colours)
+        self._tiny_decoder = load_tiny_decoder(family, device=device)
+        self._colour_map = None if self._tiny_decoder else load_colour_map(family, _fit_colours)
         self._transformers: _SteppingTransformers = self._build_on_ranks(
             partial(_SteppingTransformers, family, self.stage), ranks, device=device
         )
@@ -106,7 +106,7 @@ class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
     def step(self, states: Sequence[LoopState]) -> list[LoopState]:
         """Take one step for each state. Raises ValueError unless all are of one kind."""
         if len({self.kind(state) for state in states}) != 1:
-            raise ValueError("states of one step must have one video shape, the same kind of pictures and guidance, and the same LoRAs")
+            raise ValueError("states of one step must have one video shape, the same kind of images and guidance, and the same LoRAs")
         divides_passes = self._ranks is not None and self._transformers.parallelism.divides_passes(self._ranks.count)
         return _take_steps(self._pipeline, states, self._predict, divides_passes=divides_passes)
 
@@ -144,17 +144,17 @@ class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
         return replace(state, **values, cached=cached, pass_inputs=asked)
 
     def preview(self, before: LoopState, after: LoopState) -> UInt8[Tensor, "T h w 3"] | None:
-        if self._tiny is not None and after.predicted_clean is not None:
+        if self._tiny_decoder is not None and after.predicted_clean is not None:
             with torch.inference_mode():
                 latents = skip_to_end(self._pipeline, after).result[0][0]  # with a given first frame, which later frames depend on
-            return self._tiny.preview(normalize(self._pipeline.vae, latents.cpu()))
-        if self._colours is None or after.predicted_clean is None:
+            return self._tiny_decoder.preview(normalize(self._pipeline.vae, latents.cpu()))
+        if self._colour_map is None or after.predicted_clean is None:
             return None
         _, *shape = self._family.grid.shape_of(after.call.video)
         order = self._family.kind.latents
-        channels = self._colours.channels
+        channels = self._colour_map.channels
         grid = as_grid(after.predicted_clean, order=order, channels=channels, shape=(shape[0], shape[1], shape[2]))
-        return self._colours.frames(grid[:, :, after.call.references :])
+        return self._colour_map.frames(grid[:, :, after.call.references :])
 
 
 class SecondDenoiser(DiffusersDenoiser):

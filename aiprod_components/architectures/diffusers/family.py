@@ -66,16 +66,16 @@ LIBRARIES = ("diffusers", "transformers")  # the libraries that a model's parts 
 NETWORK_CONFIG_FILE = "config.json"  # a part (a subfolder, such as `vae`) has this file only if it has weights
 # For each request field that a model may not support: the end of the error message, which follows the model's name.
 UNSUPPORTED_FIELDS = {
-    "image": "begins with text alone; leave it out, or name a model that takes a picture",
-    "first_frame_model": "begins with text alone; leave it out, or name a model that takes a picture",
-    "image_strength": "keeps the picture as it is; leave it out",
+    "image": "begins with text alone; leave it out, or name a model that takes an image",
+    "first_frame_model": "begins with text alone; leave it out, or name a model that takes an image",
+    "image_strength": "keeps the image as it is; leave it out",
     "negative_prompt": "reads no negative prompt; say in the prompt what should be there instead",
     "guidance_scale": "was trained to do without guidance; leave it out",
     "sampler": "has one sampler, its own; leave it out",
     "last_frame": "takes no last frame; leave it out, or name Wan's I2V, FLF2V or VACE",
     **dict.fromkeys(EDITING[1:], "does not follow or edit a video; leave it out, or name Wan VACE"),
     "reference_videos": "takes no list of videos; send one reference_video to Wan VACE, or name MiniMax-H3",
-    "reference_sounds": "takes no sounds; leave them out, or name MiniMax-H3",
+    "reference_sounds": "takes no audio references; leave them out, or name MiniMax-H3",
     **dict.fromkeys(("flow_shift", "sigmas"), "has a fixed schedule; leave it out"),
     **dict.fromkeys(("guidance_scale_2", "boundary_ratio"), "has one transformer; leave it out"),
     **dict.fromkeys(PARTIAL_GUIDANCE, "treats all steps alike; leave it out, or name Wan or SkyReels"),

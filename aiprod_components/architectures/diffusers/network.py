@@ -54,7 +54,7 @@ class PassRequest:
     @property
     def rows(self) -> dict[str, Tensor]:
         """The keyword arguments that have a batch dimension."""
-        return {name: value for name in BATCHED_ARGUMENTS if (value := self.kwargs.get(name)) is not None}
+        return {name: self.kwargs[name] for name in BATCHED_ARGUMENTS if self.kwargs.get(name) is not None}
 
     def with_rows(self, rows: Mapping[str, Tensor]) -> "PassRequest":
         return replace(self, kwargs={**self.kwargs, **rows})
@@ -82,10 +82,10 @@ class Transformers:
             self.modules[name] = fuser.model
             self._loras[name] = StageLoras(family, fuser)
         self.parallelism = family.parallelism  # how ranks divide the work: by tokens, by guidance passes, or both
-        if family.transformer_layout.has_wan_layers:  # a config may leave the heads to the class
-            self.parallelism = replace(
-                self.parallelism, heads=math.gcd(*(each.config.num_attention_heads for each in self.modules.values()))
-            )
+        if family.transformer_layout.has_wan_layers:
+            # Ask the loaded networks for their number of heads, since a config file may omit it.
+            head_counts = [module.config.num_attention_heads for module in self.modules.values()]
+            self.parallelism = replace(self.parallelism, heads=math.gcd(*head_counts))
 
     def _load(self, name: str, device: torch.device) -> LoraFuser:
         options = self._family.options
@@ -117,9 +117,8 @@ class Transformers:
     def predict(self, passes: Sequence[PassRequest]) -> list[Predicted]:
         """Compute the passes of one step of requests that skip alike. Where the model can, the same pass of all is one batch."""
         batches: dict[Hashable, list[int]] = {}
-        can_batch = (
-            self._family.transformer_layout.can_batch and not self._family.options.cache
-        )  # else requests would decide together what to skip
+        # With the option `cache`, passes are not batched, since each request must decide by itself what to skip.
+        can_batch = self._family.transformer_layout.can_batch and not self._family.options.cache
         for index, request in enumerate(passes):
             batches.setdefault((request.transformer, request.number) if can_batch else index, []).append(index)
         joined = [_join([passes[index] for index in indices]) for indices in batches.values()]
@@ -157,9 +156,8 @@ class Transformers:
             return _exchange(run_on_half_of_ranks(partial(self._compute, own)), group)
 
         if all(request.computed is None for request in passes):  # a skipped pass leaves nothing to divide
-            if self._family.transformer_layout.batches_guidance and all(
-                len(request.kwargs["hidden_states"]) % 2 == 0 for request in passes
-            ):
+            batches_guidance = self._family.transformer_layout.batches_guidance
+            if batches_guidance and all(len(request.kwargs["hidden_states"]) % 2 == 0 for request in passes):
                 halves = [request.with_rows({name: rows.chunk(2)[half] for name, rows in request.rows.items()}) for request in passes]
                 return [_as_rows(*compute(own)) for own in halves]
             if len(passes) == 2 and passes[0].number != passes[1].number:

@@ -15,7 +15,9 @@ PARALLEL_HELP = (
     "What the ranks of a denoiser divide: sequence (the tokens), guidance (its two passes), both, or auto: the first that works."
 )
 SPLIT_HELP = "Serve the low-noise transformer of Wan 2.2 as the stage denoiser_2, so that each pool holds half of the weights."
-SPARSITY_HELP = "For a Wan that is trained for sparse attention: the share of keys that it skips, instead of the published one. 0 is dense."
+SPARSITY_HELP = (
+    "For a Wan that is trained for sparse attention: the fraction of keys that it skips, instead of the published one. 0 is dense."
+)
 
 
 @dataclass(frozen=True)
@@ -34,7 +36,7 @@ class DiffusersOptions(ComputeOptions):
     def __post_init__(self) -> None:
         super().__post_init__()
         if self.sparsity is not None and not 0 <= self.sparsity < 1:
-            raise ConfigError(f"sparsity {self.sparsity!r} is no share of keys to skip; take one from 0 to below 1, such as 0.85")
+            raise ConfigError(f"sparsity {self.sparsity!r} is not a fraction of keys to skip; take one from 0 to below 1, such as 0.85")
 
     def savings(self) -> list[MemorySaving]:
         """Return the changes of options that would save GPU memory. `tiling` helps only the decoder: these encoders do not tile."""

@@ -28,7 +28,7 @@ def load_parts(
 ) -> dict[str, Any]:
     """Return all parts of a pipeline by name. Only the parts that this stage uses have weights. Raises CheckpointError.
 
-    `place` moves a network to the device, unless another stage has loaded it there already.
+    `place` moves a newly loaded network to the device. It is not called for a network that another stage has loaded.
     `DiffusionPipeline.from_pretrained` is not used, because it would read the weights of all parts.
     """
 

@@ -96,7 +96,7 @@ class PartialPipeline:
 
         `processed` has the results of methods of its video processor, which then do not run.
         """
-        assert self._family.kind.image_pipeline is not None, "requests with a picture are refused"
+        assert self._family.kind.image_pipeline is not None, "requests with an image are refused"
         pipeline = self._make(self._family.kind.image_pipeline.name, scale=UNGUIDED_SCALE)
         recorded = EncodedImage({}, [])
         _play(pipeline, "encode_prompt", prompt)

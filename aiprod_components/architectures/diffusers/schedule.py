@@ -34,8 +34,8 @@ def make_scheduler(model_scheduler: Any, schedule: Schedule, *, steps: int) -> A
 
     shift_name = "flow_shift" if "flow_shift" in model_scheduler.config else "shift"
     is_unipc = schedule.sampler == "unipc" or (schedule.sampler is None and isinstance(model_scheduler, UniPC))
-    # The model's scheduler fits if the request has no sigmas, and names no sampler or the UniPC that the model has.
-    if schedule.sigmas is None and (schedule.sampler is None or (is_unipc and isinstance(model_scheduler, UniPC))):
+    keeps_sampler = schedule.sampler is None or (is_unipc and isinstance(model_scheduler, UniPC))
+    if schedule.sigmas is None and keeps_sampler:
         if schedule.flow_shift is None:
             return copy.deepcopy(model_scheduler)
         changed: dict[str, Any] = {shift_name: schedule.flow_shift, "use_dynamic_shifting": False}

@@ -42,9 +42,12 @@ def shard_tokens(transformer: Any, group: dist.ProcessGroup) -> Shards:
 
     # Before each pass: divide the tokens among the ranks, and keep this rank's timesteps.
     def divide(_: nn.Module, args: tuple[()], kwargs: dict[str, Any]) -> tuple[tuple[()], dict[str, Any]]:
-        shards.divide(kwargs["hidden_states"].shape[2:].numel() // torch.Size(patch).numel())
+        latent_count = kwargs["hidden_states"].shape[2:].numel()
+        shards.divide(latent_count // torch.Size(patch).numel())
         timestep = kwargs["timestep"]  # Wan 2.2 5B has one for each token
-        return args, kwargs | ({"timestep": shards.of(timestep, dim=1)} if timestep.ndim == 2 else {})
+        if timestep.ndim != 2:
+            return args, kwargs
+        return args, kwargs | {"timestep": shards.of(timestep, dim=1)}
 
     # After the patch embedding: keep this rank's tokens.
     def own_tokens(_: nn.Module, __: Any, grid: Float[Tensor, "B C T H W"]) -> Float[Tensor, "B C s"]:

@@ -40,8 +40,9 @@ class SparseLinearAttention:
     @torch.compiler.disable
     def attend(self, attn: Any, q: Heads, k: Heads, v: Heads) -> Heads:
         sizes = _count_tokens(k, KEY_BLOCK)
-        means = _average_blocks(q, SLA_QUERIES_PER_BLOCK, _count_tokens(q, SLA_QUERIES_PER_BLOCK)), _average_blocks(k, KEY_BLOCK, sizes)
-        chosen = choose_blocks(*means, count=int(self._density * len(sizes)))
+        query_means = _average_blocks(q, SLA_QUERIES_PER_BLOCK, _count_tokens(q, SLA_QUERIES_PER_BLOCK))
+        key_means = _average_blocks(k, KEY_BLOCK, sizes)
+        chosen = choose_blocks(query_means, key_means, count=int(self._density * len(sizes)))
         estimate = attn.proj_l(_attend_linearly(q, k, v))
         return attend_blocks(q, k, v, chosen, sizes, SLA_QUERIES_PER_BLOCK) + estimate
 

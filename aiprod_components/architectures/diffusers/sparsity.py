@@ -22,7 +22,8 @@ class SparseMethod:
     @property
     def pattern(self) -> str:
         """A regex that matches any of the `stored` names."""
-        return f"(?:{'|'.join(map(re.escape, self.stored))})"
+        alternatives = "|".join(map(re.escape, self.stored))
+        return f"(?:{alternatives})"
 
     def is_own(self, key: str) -> bool:
         """Return whether a checkpoint's tensor belongs to an added layer."""

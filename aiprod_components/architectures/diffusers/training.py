@@ -33,8 +33,8 @@ TIMESTEPS = 1000  # the timestep that stands for noise level 1
 # a shift of 12 or 16, but training with those would hardly ever draw low noise levels.
 MAX_SHIFT = 5.0
 SAMPLE_STEPS = 20  # steps of the sample videos made during training; fewer than the usual 40 or 50, since they are made repeatedly
-# For memory estimates: the activations that autograd saves for a block, plus half as much for gradients. The second
-# number is for models with a noise level per token.
+# For memory estimates: the values that autograd saves in one block, in multiples of tokens x width. They include 50%
+# extra for gradients. The second number is for models with a noise level per token.
 ACTIVATIONS = 40
 ACTIVATIONS_WITH_TOKEN_LEVELS = 70
 PROJECTIONS = r"to_(q|k|v|out\.0)"

@@ -14,9 +14,9 @@ from aiprod_components.models.tile_choice import FRAME_BYTES, WORKSPACE_FACTOR, 
 from aiprod_components.models.tiling import blend_weights, tiles_along
 from aiprod_components.values import VideoShape
 
-# A "modest" video is small enough to be decoded whole, even where the VAE's own fixed tiles are used (see `can_stay_untiled`).
-MAX_UNTILED_FRAME_PIXELS = 480 * 832  # max pixels per frame of a modest video; applies to Wan's VAE only
-MAX_UNTILED_PIXELS = 81 * MAX_UNTILED_FRAME_PIXELS  # max pixels in all frames of a modest video
+# Videos within these limits are decoded whole, even where the VAE's own fixed tiles would be used (see `can_stay_untiled`).
+MAX_UNTILED_FRAME_PIXELS = 480 * 832  # pixels per frame; applies to Wan's VAE only
+MAX_UNTILED_PIXELS = 81 * MAX_UNTILED_FRAME_PIXELS  # pixels in all frames
 ENCODER_FRACTION = 0.6  # an encoder's memory as a fraction of the decoder's: it is narrower, and does not upsample
 
 Window = tuple[slice, slice]  # a tile's rows and columns, in latents
@@ -32,7 +32,7 @@ class VAEKind:
 
 
 IMAGE_VAE = VAEKind(Footprint(770), small=1024, overlap=256)  # the VAEs of image models
-# The known VAEs, by class name and spatial compression ratio.
+# The known VAEs, by class name and spatial compression ratio. See `Footprint` for the numbers that describe their memory.
 VAES = {
     (WAN_VAE, 8): VAEKind(Footprint(2900, 1250, at_once=2)),
     (WAN_VAE, 16): VAEKind(Footprint(2150, 1250, at_once=2)),

@@ -44,8 +44,7 @@ class WanCodec:
     def encode_clip(self, pixels: UInt8[Tensor, "1 T H W 3"], video: VideoShape) -> dict[str, Tensor]:
         frames = rearrange(pixels.to(self._device), "b t h w c -> b c t h w") / 255 * 2 - 1
         encoded = {LATENTS_KEY: as_tokens(self._encode(frames))}
-        # An image-to-video model is conditioned on the clip's first frame, and some also on its last. `given` has the
-        # indices of these frames.
+        # An image-to-video model is conditioned on the clip's first frame, and some also on its last.
         if known_frames := [frame for field, frame in (("image", 0), ("last_frame", -1)) if field in self._family.required_fields]:
             encoded[CONDITION_KEY] = self._condition(frames, known_frames)
             if self._family.has("image_encoder"):

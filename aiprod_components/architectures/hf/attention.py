@@ -65,7 +65,8 @@ def _choose_for_call(name: str, layer: Any, args: tuple[Any, ...], kwargs: dict[
     Qwen-Image and Z-Image pass a mask only when a prompt is padded. The other backends are checked only on forward
     passes.
     """
-    is_masked = any(mask is not None for mask in (*args[2:3], *(kwargs.get(key) for key in MASK_ARGUMENTS)))
+    masks = [*args[2:3], *(kwargs.get(key) for key in MASK_ARGUMENTS)]
+    is_masked = any(mask is not None for mask in masks)
     _set_backend(layer, NATIVE if is_masked or torch.is_grad_enabled() else name)
 
 

@@ -41,7 +41,8 @@ class _Flash4(TorchFunctionMode):
     def __torch_function__(
         self, func: Callable[..., Any], types: Any, args: Sequence[Any] = (), kwargs: Mapping[str, Any] | None = None
     ) -> Any:
-        return (_attend if func is F.scaled_dot_product_attention else func)(*args, **(kwargs or {}))
+        target = _attend if func is F.scaled_dot_product_attention else func
+        return target(*args, **(kwargs or {}))
 
 
 def _attend(

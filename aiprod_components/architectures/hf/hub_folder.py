@@ -31,9 +31,13 @@ def fetch_index(weights: str) -> Path | None:
     is_file = standard is not None and os.path.isfile(standard)  # noqa: PTH113 - Path.is_file raises for a link that cannot be followed
     # Prefer the standard index if it lists parts. One that is not a regular file is returned too, so that reading it
     # reports the error.
-    if standard is not None and (not is_file or any(map(_is_part, read_json(standard).values()))):
+    if standard is not None and (not is_file or _lists_parts(standard)):
         return standard
     return fetch_top_level_file(weights, MODULAR_INDEX) or standard
+
+
+def _lists_parts(index: Path) -> bool:
+    return any(map(_is_part, read_json(index).values()))
 
 
 def fetch_top_level_file(weights: str, file: str) -> Path | None:

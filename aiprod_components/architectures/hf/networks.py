@@ -31,7 +31,8 @@ LOAD_ERRORS = {
 
 def network_class(library: str, name: str) -> Any:
     """Import a class as `model_index.json` names it. Any `library` but diffusers and transformers is a module of `diffusers.pipelines`."""
-    return getattr(import_module(library if library in ("diffusers", "transformers") else f"diffusers.pipelines.{library}"), name)
+    module = library if library in ("diffusers", "transformers") else f"diffusers.pipelines.{library}"
+    return getattr(import_module(module), name)
 
 
 def load_network(

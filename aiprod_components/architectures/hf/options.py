@@ -91,7 +91,7 @@ class ComputeOptions(Options):
     @property
     def files(self) -> dict[str, str]:
         """The single files that replace the weights of parts."""
-        return {part: file for part in REPLACEABLE_PARTS if (file := getattr(self, part)) is not None}
+        return {part: getattr(self, part) for part in REPLACEABLE_PARTS if getattr(self, part) is not None}
 
     @property
     def dtype_name(self) -> str:

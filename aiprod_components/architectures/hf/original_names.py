@@ -34,7 +34,8 @@ class OriginalNames:
     def layers(self, known: Shapes) -> dict[str, list[str]]:
         """Map each original layer name to the diffusers layers that it stands for. `known` has diffusers' layers by name."""
         found = dict[str, list[str]]()
-        for name in dict.fromkeys(name for end in STACKING_ORDER for name in known if re.search(end, name)):
+        in_stacking_order = dict.fromkeys(name for pattern in STACKING_ORDER for name in known if re.search(pattern, name))
+        for name in in_stacking_order:
             if (original := rename(name, self.replacements)) != name:
                 found.setdefault(original, []).append(name)
         return found

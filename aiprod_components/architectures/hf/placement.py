@@ -1,7 +1,7 @@
 """Move a loaded network to its device, applying the options `precision` (FP8) and `offload`.
 
-To "narrow" a layer is to quantize it to FP8; a "wide" layer keeps its dtype. With `precision: float8`, weights are
-only stored in FP8. With `float8_products`, the matmuls of the transformer's blocks run in FP8 too.
+With `precision: float8`, weights are only stored in FP8. With `float8_products`, the matmuls of the transformer's
+blocks run in FP8 too. A layer that is exempt from quantization is said to stay "wide".
 """
 
 import re
@@ -26,7 +26,7 @@ def check_device(options: ComputeOptions, device: torch.device) -> None:
     """
     if options.offload in (GROUP_OFFLOAD, CONDITIONING_OFFLOAD) and device.type != "cuda":
         raise UnsupportedOptionError(
-            f"offload: {options.offload} spares a CUDA card, and the device is {device.type}; leave offload out, or give the stage num_gpus"
+            f"offload: {options.offload} needs a CUDA GPU, and the device is {device.type}; leave offload out, or give the stage num_gpus"
         )
     if options.precision == FLOAT8_PRODUCTS and device.type == "cuda" and not supports_fp8_matmul(device):
         raise UnsupportedOptionError(

@@ -56,7 +56,8 @@ def route_to_runner(
     """
     if runner.is_inactive:
         return nullcontext()
-    return intercept_blocks(lists, _BlockCalls(runner, sum(map(len, lists)), returns, entering))
+    block_count = sum(map(len, lists))
+    return intercept_blocks(lists, _BlockCalls(runner, block_count, returns, entering))
 
 
 class _BlockCalls:

@@ -32,7 +32,8 @@ def gather_tiles(own: Sequence[Tensor], owners: Sequence[int], *, like: Tensor, 
     # all ranks, and raises on all of them if one has failed, for example by running out of memory.
     rank = group.rank()
     shapes = torch.zeros(len(owners), like.ndim, dtype=torch.int64)
-    for number, tile in zip((number for number, owner in enumerate(owners) if owner == rank), own, strict=True):
+    own_numbers = [number for number, owner in enumerate(owners) if owner == rank]
+    for number, tile in zip(own_numbers, own, strict=True):
         shapes[number] = torch.tensor(tile.shape)
     vote_ready(group)
     dist.all_reduce(shapes, group=group)
@@ -42,9 +43,9 @@ def gather_tiles(own: Sequence[Tensor], owners: Sequence[int], *, like: Tensor, 
         _exchange([dist.P2POp(dist.isend, tile, 0, group) for tile in tiles])
         return []
     own_tiles = iter(own)
-    tiles = [like.new_empty(shape) if owner else next(own_tiles) for owner, shape in zip(owners, shapes.tolist(), strict=True)]
+    tiles = [next(own_tiles) if owner == 0 else like.new_empty(shape) for owner, shape in zip(owners, shapes.tolist(), strict=True)]
     vote_ready(group)
-    _exchange([dist.P2POp(dist.irecv, tile, owner, group) for owner, tile in zip(owners, tiles, strict=True) if owner])
+    _exchange([dist.P2POp(dist.irecv, tile, owner, group) for owner, tile in zip(owners, tiles, strict=True) if owner != 0])
     return tiles
 
 

@@ -40,8 +40,8 @@ from aiprod_components.stages.sampler_checkpoint import make_checkpoint, resume
 from aiprod_components.stages.tiny_decoder import load_tiny_decoder
 from aiprod_components.tensors import AudioLatents, Latents, TensorTree
 
-# The side in pixels of the images to which the preview's latent-to-colour map is fitted (see `hf/preview.py`). At
-# this size, the fit has three times as many latents as channels.
+# Previews use a linear map from latents to RGB, which is fitted on a few noise images (see `hf/preview.py`). This is
+# their side in pixels. At this size, the fit has three times as many samples (latents) as unknowns (channels).
 PREVIEW_SIDE = 256
 
 
@@ -73,11 +73,11 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
         self._family = family
         self._device = device
         # Previews come from the tiny decoder if there is one, and otherwise from a map of latents to colours.
-        self._tiny = load_tiny_decoder(family, device=device)
-        self._colours = None
-        if self._tiny is None:  # do this before the transformer takes the GPU memory
-            self._colours = load_colour_map(family, lambda vae: fit_colour_map(vae.to(device, torch.float32), side=PREVIEW_SIDE))
-        self._placeholders = 1 if ranks is None else ranks.count  # dummy video tokens for audio-only requests; each rank needs one
+        self._tiny_decoder = load_tiny_decoder(family, device=device)
+        self._colour_map = None
+        if self._tiny_decoder is None:  # do this before the transformer takes the GPU memory
+            self._colour_map = load_colour_map(family, lambda vae: fit_colour_map(vae.to(device, torch.float32), side=PREVIEW_SIDE))
+        self._placeholder_tokens = 1 if ranks is None else ranks.count  # dummy video tokens for audio-only requests; each rank needs one
         self._network: JointNetwork = self._build_on_ranks(
             partial(_SteppingNetwork, family, transformer, fused=fused), ranks, device=device
         )
@@ -90,8 +90,10 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
     def run(
         self, call: Denoise | DenoiseAudio | Refine | Pause | ChooseDraft | PreparedSampling, progress: Progress
     ) -> Latents | AudioLatents:
-        bare_call = PreparedSampling.of(call).call
-        return choose_draft(self, bare_call, progress) if isinstance(bare_call, ChooseDraft) else run_steps(self, call, progress)
+        bare_call = PreparedSampling.of(call).call  # a prepared call wraps the call together with its initial noise
+        if isinstance(bare_call, ChooseDraft):
+            return choose_draft(self, bare_call, progress)
+        return run_steps(self, call, progress)
 
     def _draw_noise(self, call: Denoise | Refine) -> Drawn:
         """Draw the noisy tokens that a call starts from."""
@@ -102,7 +104,7 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
         prepared = PreparedSampling.of(call)
         bare_call = prepared.call
         grid = self._family.grid
-        tokens = self._placeholders
+        tokens = self._placeholder_tokens
         if isinstance(bare_call, DenoiseAudio):
             positions, audio_positions = self._network.positions(placeholder_video(bare_call.video, grid=grid, tokens=tokens))
             return start_audio(bare_call, grid=grid, positions=positions, audio_positions=audio_positions, tokens=tokens)
@@ -165,9 +167,9 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
             return None
         _, frames, height, width = self._family.grid.shape_of(after.video)
         latents = grid_of(after.predicted_clean, shape=(frames, height, width))
-        if self._tiny is not None:
-            return self._tiny.preview(latents)
-        return None if self._colours is None else self._colours.frames(latents)
+        if self._tiny_decoder is not None:
+            return self._tiny_decoder.preview(latents)
+        return None if self._colour_map is None else self._colour_map.frames(latents)
 
 
 class LTX2Denoiser(LTX2FlowStage):

@@ -23,8 +23,11 @@ def load_transformer(family: LTX2Family, name: str, *, lora: str | None, device:
     A LoRA is not fused if the weights stay quantized, or if it has more than plain up and down factors.
     """
     check_device(family.options, device)
-    fusion = None if lora is None or family.is_quantized(name) else _open_fusion(family, lora, device)
-    return family.load(name, conversion=Conversion(family.options.precision, fusion)), fusion is not None
+    fusion = None
+    if lora is not None and not family.is_quantized(name):
+        fusion = _open_fusion(family, lora, device)
+    transformer = family.load(name, conversion=Conversion(family.options.precision, fusion))
+    return transformer, fusion is not None
 
 
 def _open_fusion(family: LTX2Family, name: str, device: torch.device) -> Fusion | None:

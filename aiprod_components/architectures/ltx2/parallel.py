@@ -71,4 +71,6 @@ def _shard_arguments(shards: Shards, arguments: dict[str, Any]) -> dict[str, Any
     shards.divide(tokens)
     sharded = {name: shards.of(arguments[name], dim=dim) for name, dim in PER_TOKEN_ARGUMENTS.items() if arguments.get(name) is not None}
     timestep = arguments["timestep"]
-    return arguments | sharded | ({"timestep": shards.of(timestep, dim=1)} if timestep.ndim == 2 else {})
+    if timestep.ndim == 2:  # one timestep for each token
+        sharded["timestep"] = shards.of(timestep, dim=1)
+    return arguments | sharded

@@ -37,7 +37,8 @@ class SharedBlocks:
         if not all(request in self._saved for request in requests):
             yield from blocks
             return
-        saved = tuple(map(torch.cat, zip(*(self._saved[request] for request in requests), strict=True)))
+        by_request = [self._saved[request] for request in requests]
+        saved = tuple(torch.cat(stream) for stream in zip(*by_request, strict=True))  # one batch each of video and audio tokens
         for number, block in enumerate(blocks):
             # A skipped block just returns the saved tokens.
             yield block if number >= self._starts[requests[0]] else lambda **_: saved

@@ -265,7 +265,7 @@ def _pin_audio(pins: tuple[AudioPin, ...], *, length: int, normalization: Normal
     clean = torch.zeros(1, length, AUDIO_CHANNELS * AUDIO_BINS)
     for pin in pins:
         audio = cast(Latents | AudioLatents, pin.sound).audio
-        assert audio is not None, "pinned latents have sound"
+        assert audio is not None, "pinned latents have audio"
         values = normalization.normalize(audio_tokens_of(audio.float()[:, :, slice(*pin.part)]))
         span = slice(pin.at, pin.at + values.shape[1])
         strength[:, span] = pin.strength

@@ -53,12 +53,11 @@ class LTX2PromptEncoder:
         states, masks = zip(*(self._read(text) for text in texts), strict=True)
         parts = self._connectors(torch.cat(states), torch.cat(masks), padding_side="left")  # for video, for audio, and the mask
         progress.advance(1, 1)
-        # Regroup the results by text. The prompt is the last row; `steered_from` gets the negative prompt's row, if
-        # any.
-        (embeds, audio_embeds, mask), *steered_from = reversed(list(zip(*(part.cpu().split(1) for part in parts), strict=True)))
-        if not steered_from:
+        by_text = list(zip(*(part.cpu().split(1) for part in parts), strict=True))  # in the order of `texts`
+        embeds, audio_embeds, mask = by_text[-1]
+        if call.negative_prompt is None:
             return PromptEmbeds(embeds, mask.bool(), audio_embeds=audio_embeds)
-        ((negative, negative_audio, negative_mask),) = steered_from
+        negative, negative_audio, negative_mask = by_text[0]
         return PromptEmbeds(embeds, mask.bool(), negative, negative_mask.bool(), audio_embeds, negative_audio)
 
     def _read(self, text: str) -> tuple[Tensor, Tensor]:

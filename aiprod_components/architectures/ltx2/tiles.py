@@ -44,7 +44,7 @@ class Scale:
     side: int
 
 
-# A latent covers 8 frames (the first only one) of 32 x 32 pixels.
+# A latent covers 8 frames of 32 x 32 pixels. The first latent frame is an exception: it covers a single frame.
 LATENT_SCALE = Scale(1, 1)
 PIXEL_SCALE = Scale(8, 32)
 CHANNELS = {LATENT_SCALE: 128, PIXEL_SCALE: 3}

@@ -57,13 +57,16 @@ def put_channels_last(vae: nn.Module) -> nn.Module:
     """Change a VAE in place, and return it."""
     for path, layer in list(vae.named_modules()):
         conv: Any = getattr(layer, "conv", None)
-        if type(layer).__name__ == CAUSAL_CONVOLUTION_CLASS and (
-            conv.padding_mode == "zeros" or (conv.padding_mode, conv.padding) == ("reflect", (0, 1, 1))
-        ):
+        if type(layer).__name__ == CAUSAL_CONVOLUTION_CLASS and _has_supported_padding(conv):
             vae.set_submodule(path, PaddedConvolution(conv))
         elif isinstance(layer, nn.Conv3d):
             layer.weight.data = layer.weight.contiguous(memory_format=CHANNELS_LAST)
     return vae
+
+
+def _has_supported_padding(conv: nn.Conv3d) -> bool:
+    """Return whether `PaddedConvolution` can pad as this convolution does: with zeros, or by reflecting one pixel."""
+    return conv.padding_mode == "zeros" or (conv.padding_mode, conv.padding) == ("reflect", (0, 1, 1))
 
 
 def load_vae(family: LTX2Family, stage: str, *, device: torch.device) -> Any:

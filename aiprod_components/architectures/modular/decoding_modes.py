@@ -37,13 +37,13 @@ class Decoding(Protocol):
 class WholeVideoDecoding:
     """Lets the pipeline's decoder block decode the whole video, in the VAE's own spatial tiles."""
 
-    TILE_NUMBERS = 32  # values that LTX-2's decoder holds for each pixel of a tile, as counted on the meta device
+    VALUES_PER_PIXEL = 32  # values that LTX-2's decoder holds for each pixel of a tile, as counted on the meta device
     COPIES = 3  # copies of the video that exist while the block scales its pixels
 
     def working_bytes(self, vae: Any, video: VideoShape) -> float:
         tile = video.num_frames * min(video.height, vae.tile_sample_min_height) * min(video.width, vae.tile_sample_min_width)
         # The larger of two peaks: one tile's activations beside the RGB video, or all copies of that video.
-        return vae.dtype.itemsize * max(self.TILE_NUMBERS * tile + 3 * video.pixels, 3 * self.COPIES * video.pixels)
+        return vae.dtype.itemsize * max(self.VALUES_PER_PIXEL * tile + 3 * video.pixels, 3 * self.COPIES * video.pixels)
 
     def frames(
         self, blocks: Blocks, latents: Tensor, watch: ReportProgress, decode_tiles: DecodeTiles
@@ -57,7 +57,7 @@ class ClipDecoding:
     """Decodes clip by clip and cross-fades them, as MiniMax-H3's VAE does. Its own block would hold all clips in FP32."""
 
     COPIES = 4  # FP32 copies of a clip that exist while its tiles are joined
-    TOKEN_NUMBERS = 24  # values that a decoder block holds for each latent, in multiples of the decoder's width
+    VALUES_PER_LATENT = 24  # values that a decoder block holds for each latent, in multiples of the decoder's width
 
     def working_bytes(self, vae: Any, video: VideoShape) -> float:
         # The larger of two peaks: all copies of a decoded RGB clip, or the activations of a batch of tiles beside two
@@ -69,7 +69,7 @@ class ClipDecoding:
         latents = frames // vae.temporal_compression_ratio * rows.size * columns.size // vae.spatial_compression_ratio**2
         at_once = min(len(rows.starts) * len(columns.starts), TILES_PER_BATCH)
         weight = vae.decoder.proj_out.weight
-        batch = at_once * latents * self.TOKEN_NUMBERS * weight.shape[1] * weight.itemsize
+        batch = at_once * latents * self.VALUES_PER_LATENT * weight.shape[1] * weight.itemsize
         return max(self.COPIES * clip, batch + 2 * clip)
 
     def frames(

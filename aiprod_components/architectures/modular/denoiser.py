@@ -68,10 +68,10 @@ class ModularDenoiser(SamplerOnRanks, PreparesSampling):
         self._loop = family.kind.loop
         self._schedulers = {name: _load_scheduler(family, name, kind) for name, kind in self._loop.schedulers.items()}
         # Previews come from the tiny decoder if there is one, and otherwise from a map of latents to colours.
-        self._tiny = load_tiny_decoder(family, device=device)
-        self._colours = None if self._tiny else load_colour_map(family, self._fit_colours)
+        self._tiny_decoder = load_tiny_decoder(family, device=device)
+        self._colour_map = None if self._tiny_decoder else load_colour_map(family, self._fit_colours)
         # Stand-ins without weights for the networks, so that the blocks before the loop can run on the CPU.
-        self._hollow = {name: weightless_network(family, name) for name in family.networks_of("denoiser")}
+        self._weightless = {name: weightless_network(family, name) for name in family.networks_of("denoiser")}
         self._stepper: Stepper = self._build_on_ranks(partial(Stepper, family), ranks, device=device)
         # Sizes for the estimate of a call's working memory: per token, and of offloaded weights while they are on the
         # GPU.
@@ -98,7 +98,7 @@ class ModularDenoiser(SamplerOnRanks, PreparesSampling):
         generator = torch.Generator().manual_seed(call.seed)
         schedulers = self._loop.for_call(self._schedulers, call)
 
-        on_host = StageBlocks(self._family, "denoiser", {**self._hollow, **schedulers})
+        on_host = StageBlocks(self._family, "denoiser", {**self._weightless, **schedulers})
         blocks = on_host.choose(given)
         at = next(at for at, block in enumerate(blocks) if isinstance(block, LoopSequentialPipelineBlocks))
         made = on_host.run_some(blocks[:at], values | {"generator": generator})
@@ -146,9 +146,9 @@ class ModularDenoiser(SamplerOnRanks, PreparesSampling):
     def preview(self, before: LoopState, after: LoopState) -> UInt8[Tensor, "T h w 3"] | None:
         if after.predicted_clean is None:
             return None
-        if self._tiny is not None:
-            return self._tiny.preview(self._unpack(after, after.predicted_clean)["latents"])
-        return None if self._colours is None else self._colours.frames(self._unpack(after, after.predicted_clean)["latents"])
+        if self._tiny_decoder is not None:
+            return self._tiny_decoder.preview(self._unpack(after, after.predicted_clean)["latents"])
+        return None if self._colour_map is None else self._colour_map.frames(self._unpack(after, after.predicted_clean)["latents"])
 
     def _open_point(self, saved: Values) -> LoopPosition:
         return LoopPosition(saved["done"], {name: each.to(self._device) for name, each in saved["latents"].items()}, saved["generator"])

@@ -1,6 +1,6 @@
 """Find the step count, flow shift and attention sparsity that a distilled few-step transformer was trained with.
 
-They come from its "contract", a JSON file that FastVideo publishes with its models, or else from the weight file's name.
+They come from the JSON settings file that FastVideo publishes with its models, or else from the weight file's name.
 """
 
 import re
@@ -15,12 +15,12 @@ from aiprod_components.lora.names import steps_in_name
 SETTINGS_FILE = "fastvideo_inference.json"  # at the top of FastVideo's model folders
 GATE_LAYER = "to_gate_compress"  # the layer that sparse attention adds to each block
 USUAL_SPARSITY = 0.9  # the fraction of keys that sparse attention skips, if the model does not state it
-# Contract fields that change how the model must be computed, each with the only supported value. None means it must be absent.
+# Settings that change how the model must be computed, each with the only supported value. None means it must be absent.
 SUPPORTED_VALUES = {"pdd_steps": None, "vsa_tile_size": 64, "transformer_component": "transformer", "guidance_scale": 1}
 
 
 class Distillation(BaseModel, frozen=True, populate_by_name=True):
-    """The settings that a transformer was distilled for. The aliases are their names in a contract."""
+    """The settings that a transformer was distilled for. The aliases are their names in the settings file."""
 
     num_inference_steps: int | None = Field(default=None, ge=1, validation_alias="transformer_forwards")
     flow_shift: float | None = Field(default=None, gt=0, allow_inf_nan=False, validation_alias="video_scheduler_shift")
@@ -33,21 +33,19 @@ class Distillation(BaseModel, frozen=True, populate_by_name=True):
 
 
 UNDISTILLED = Distillation()
-# FastH3 is FastVideo's distillation of MiniMax-H3. Its single files have no contract, so they are recognized by name.
+# FastH3 is FastVideo's distillation of MiniMax-H3. Its single files have no settings file, so they are recognized by name.
 FAST_H3_V2 = Distillation(num_inference_steps=8, flow_shift=10.0, sparsity=0.8)
 FAST_H3_NAME = re.compile(r"^(?!.*dense).*fasth3", re.IGNORECASE)  # a sparse FastH3; some preview releases are named dense
 FAST_H3_V2_NAME = re.compile(r"fasth3.*8[ _-]?step[ _-]?v2", re.IGNORECASE)
 
 
 def read_distillation(file: Path) -> Distillation:
-    """Read a contract. Raises CheckpointError if it is invalid or unsupported."""
+    """Read a settings file. Raises CheckpointError if it is invalid or unsupported."""
     settings = read_json(file)
-    if unsupported := [
-        f"{name} {shown(settings[name])}" for name, value in SUPPORTED_VALUES.items() if settings.get(name) not in (None, value)
-    ]:
-        raise CheckpointError(
-            f"{file} has {' and '.join(unsupported)}, which AIPROD does not implement; use other weights, such as FastH3 V2"
-        )
+    unsupported = [name for name, supported in SUPPORTED_VALUES.items() if settings.get(name) not in (None, supported)]
+    if unsupported:
+        listed = " and ".join(f"{name} {shown(settings[name])}" for name in unsupported)
+        raise CheckpointError(f"{file} has {listed}, which AIPROD does not implement; use other weights, such as FastH3 V2")
     try:
         return Distillation.model_validate(settings)
     except ValidationError as error:

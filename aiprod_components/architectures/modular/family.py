@@ -45,7 +45,7 @@ UNSUPPORTED_FIELDS = {
     **dict.fromkeys(GUIDANCE_FIELDS, "was trained to do without guidance; leave it out"),
     **dict.fromkeys(("sampler", "sigmas", "boundary_ratio"), "has its own sampler and schedule; leave it out"),
     **dict.fromkeys(("reference_video", "mask", "mask_video", "show_masked"), "does not edit a video; leave it out"),
-    "image_strength": "keeps the picture as it is; leave it out",
+    "image_strength": "keeps the image as it is; leave it out",
 }
 TEXT_PARTS = ("text_encoder", "tokenizer")  # the parts that the option `text_model` supplies
 FLOAT32_NETWORKS = ("audio_vae", "vocoder")  # the networks that compute in FP32 at every precision
@@ -137,9 +137,9 @@ class ModularFamily(FolderFamily):
 
     def check_images(self, images: Images) -> None:
         if IMAGES_FIELD in self.required_fields and not images.references and not images.videos:
-            lack = "sounds alone are not enough" if images.sounds else "there is none"
+            lack = "audio alone is not enough" if images.sounds else "there is none"
             raise InvalidRequestError(
-                f"{self.name} needs a picture or a video, and {lack}; send {IMAGES_FIELD} or {VIDEOS_FIELD}", field=IMAGES_FIELD
+                f"{self.name} needs an image or a video, and {lack}; send {IMAGES_FIELD} or {VIDEOS_FIELD}", field=IMAGES_FIELD
             )
         if references := self.references_of(images):
             references.check(max_tokens=self.options.max_reference_tokens)

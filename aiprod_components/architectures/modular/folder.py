@@ -38,7 +38,8 @@ def make(name: str, weights: str, options: ModularOptions) -> ModularFamily:
     """
     check_packages(f"model {name}")
     file = fetch_index(weights)
-    if file is None or not is_modular_index(file, index := read_json(file)):
+    index = {} if file is None else read_json(file)
+    if file is None or not is_modular_index(file, index):
         raise CheckpointError(f"{weights} has no {MODULAR_INDEX}; name the folder of {name} in the layout of diffusers")
     if (kind := KINDS.get(str(index.get("_class_name")))) is None:
         raise modular_error(weights, index, served=KINDS)
@@ -46,7 +47,7 @@ def make(name: str, weights: str, options: ModularOptions) -> ModularFamily:
     workflow = options.workflow or next(iter(kind.workflows))
     if workflow not in kind.workflows:
         raise ConfigError(f"workflow {workflow!r} is unknown; it is one of {', '.join(kind.workflows)}")
-    # Only models with a `speedups` (see `passes.py`) can skip blocks.
+    # Only models with `speedups` (see `passes.py`) can skip blocks.
     if options.cache and kind.speedups is None:
         raise ConfigError(f"cache cannot skip the blocks of {kind.title}; leave it out")
     folder, hub = open_folder(weights, takes_modular=True)

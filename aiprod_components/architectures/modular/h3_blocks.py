@@ -35,8 +35,7 @@ class H3Speedups:
         """Tell sparse attention the token order: text, then given frames or references, then the new audio, then the new video."""
         if (sparse := getattr(transformer, "sparse", None)) is None:
             return
-        # Count the tokens of each run. `given` is all conditioning: what is neither text, nor new audio, nor new
-        # video.
+        # Count the tokens of each run. Conditioning is whatever is not text, new audio or new video.
         text = len(values["text_indices"])
         audio = len(values["audio_indices"]) - values["num_condition_audio_rows"]
         conditioning = len(values["position_ids"]) - text - audio - math.prod(grid)
@@ -59,10 +58,10 @@ class H3Block(FusedBlock):
         shift, scale, gate, ffn_shift, ffn_scale, ffn_gate = (by_group[None] for by_group in self.adaln_proj(time))
         attention_norm = Norm("rms", self.norm1.eps, self.norm1.weight, shift, scale)
         ffn_norm = Norm("rms", self.norm2.eps, self.norm2.weight, ffn_shift, ffn_scale)
-        gated, _, project_back = self.ff.net
+        project_up, _, project_down = self.ff.net
         x = Residual(tokens, groups)
         x.add(self.attn(x.normalized(attention_norm), rotation), gate)
-        x.add(project_back(swiglu(gated.proj(x.normalized(ffn_norm)))), ffn_gate)
+        x.add(project_down(swiglu(project_up.proj(x.normalized(ffn_norm)))), ffn_gate)
         return x.total()
 
 

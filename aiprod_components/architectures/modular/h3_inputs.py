@@ -33,7 +33,7 @@ class H3Inputs(Inputs):
 
     def for_prompt(self, prompt: str) -> Values:
         if token := next((each for each in (IMAGE_TOKEN, VIDEO_TOKEN) if each in prompt), None):
-            way_out = "name a picture as <Picture 1>, and a video as <Video 1>"
+            way_out = "name an image as <Picture 1>, and a video as <Video 1>"
             raise InvalidRequestError(f"prompt has {token}, which the model reserves; {way_out}", field="prompt")
         return {"prompt": prompt}
 

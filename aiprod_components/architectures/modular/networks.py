@@ -42,7 +42,7 @@ def load_transformer(family: ModularFamily, name: str, *, device: torch.device) 
 
     def load() -> LoraFuser:
         transformer: Any = family.load(name, conversion=Conversion(family.options.precision))
-        # A model's `speedups` has its optional speed-ups (see `passes.py`).
+        # `family.kind` is the model's row in `kinds.py`. Only some models have speed-ups (see `passes.py`).
         if family.kind.speedups is not None and not family.options.reference:
             family.kind.speedups.load().fuse_blocks(transformer)
         if family.kind.speedups is not None and family.sparsity:

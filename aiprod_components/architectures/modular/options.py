@@ -14,7 +14,7 @@ WORKFLOW_HELP = "Which transformer of MiniMax-H3 is served: fl2va (text, first a
 REFERENCE_TOKENS_HELP = "The most tokens that a request's reference images, videos and audio may add to its video."
 TEXT_MODEL_HELP = "A folder or ORG/NAME with the text encoder and its tokenizer, for a model whose folder has none, such as JoyAI-Echo."
 AUDIO_VAE_HELP = "A single file for the weights of the audio VAE, here or as ORG/NAME/FILE."
-SPARSITY_HELP = "For FastH3: the share of the video's keys that attention skips, instead of the published one. 0 is dense."
+SPARSITY_HELP = "For FastH3: the fraction of the video's keys that attention skips, instead of the published one. 0 is dense."
 QKV_LAYOUT_HELP = "The order of the rows of qkv_proj in a single file of H3: stacked (ComfyUI's) or interleaved by head (the official one)."
 CONDITIONING_HELP = "conditioning does so only with the text encoder, and with the layers that make H3's modulations."
 # The values of `qkv_layout`.
@@ -48,7 +48,7 @@ class ModularOptions(ComputeOptions):
         if type(maximum := self.max_reference_tokens) is not int or maximum < 1:
             raise ConfigError(f"max_reference_tokens must be a whole number from 1 on, got {maximum!r}")
         if self.sparsity is not None and not 0 <= self.sparsity < 1:
-            raise ConfigError(f"sparsity {self.sparsity!r} is no share of keys to skip; take one from 0 to below 1, such as 0.8")
+            raise ConfigError(f"sparsity {self.sparsity!r} is not a fraction of keys to skip; take one from 0 to below 1, such as 0.8")
         if self.qkv_layout != STACKED and self.transformer is None:
             raise ConfigError(f"qkv_layout {self.qkv_layout} is for a single file; name one as transformer, or leave qkv_layout out")
 

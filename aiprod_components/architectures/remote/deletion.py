@@ -36,7 +36,8 @@ class Deleter:
         is_due = False
         for tries in range(MAX_TRIES):
             time.sleep(min(FIRST_PAUSE_SECONDS * 2**tries, MAX_PAUSE_SECONDS))
-            if (is_due := is_due or may_delete()) and self._try_delete(job):
+            is_due = is_due or may_delete()
+            if is_due and self._try_delete(job):
                 return
         if is_due:
             log.warning("job %s stays on %s, which has not let it be deleted", job.id, job.server)
@@ -45,9 +46,11 @@ class Deleter:
         """Try to delete a job. Return True if no retry is needed: the job is deleted, or it must stay on the server."""
         try:
             ran_alone = self._overlaps is None or self._overlaps.ran_alone(job.server, job.id, after=job.after)
-            # A job that overlapped with another (False) must stay, as evidence of the overlap (see `overlaps.py`). If
-            # that is not known yet (None), try again later.
-            return self._client.delete(job.server, job.id) if ran_alone else ran_alone is not None
+            if ran_alone is None:  # not known yet, so try again later
+                return False
+            if not ran_alone:  # a job that overlapped with another must stay, as evidence (see `overlaps.py`)
+                return True
+            return self._client.delete(job.server, job.id)
         except EngineError as error:
             log.warning("job %s stays on %s: %s", job.id, job.server, error.message)
             return True

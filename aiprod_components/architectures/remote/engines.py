@@ -35,7 +35,6 @@ ENGINES: dict[str, Engine] = {
     "sglang": Engine("SGLang-Diffusion", "1.0.1", uploads=True, size_multiple=16),
     # FastVideo runs each job in a thread, and all threads read results from one pipe without a lock.
     "fastvideo": Engine("FastVideo", "0.2.1", swaps_results=True, ends_on_error=True, size_multiple=16),
-    "tensorrt-llm": Engine(
-        "TensorRT-LLM", "0de3561", image_field="image_reference", constant_fields={"format": "mp4"}
-    ),  # a commit of its main branch
+    # The version of TensorRT-LLM is a commit of its main branch.
+    "tensorrt-llm": Engine("TensorRT-LLM", "0de3561", image_field="image_reference", constant_fields={"format": "mp4"}),
 }

@@ -62,7 +62,7 @@ class RemoteFamily(Family):
         }
         return omitted | {
             "loras": f"{self.name} is on another server, which AIPROD gives no LoRAs; leave them out",
-            "image_strength": f"{self.name} decides itself how closely it follows the picture; leave it out",
+            "image_strength": f"{self.name} decides itself how closely it follows the image; leave it out",
         }
 
     @cached_property

@@ -4,11 +4,11 @@ import time
 from collections.abc import Sequence
 from threading import Lock
 
-COOLDOWN_SECONDS = 5.0  # how long a server that is "away" (unreachable, or refusing videos) gets no new ones
+COOLDOWN_SECONDS = 5.0  # how long a server gets no new videos after it was unreachable or refused one
 
 
 class ServerSlots:
-    """Counts the free slots of each server. A slot is room for one running video, and every server has `per_server` of them.
+    """Counts the free slots of each server. A slot is room for one running video, and each server has `per_server` slots.
 
     All threads of a replica share one instance.
     """

@@ -1,7 +1,8 @@
 """Validate layers in ComfyUI's quantized formats, INT8 and NVFP4, and open their weights lazily.
 
-A layer stores its quantized codes as `weight`, its scales beside them, and a JSON "mark" that names the format and the rotation. The mark
-is either the tensor `comfy_quant`, or an entry of `_quantization_metadata` in the file's header.
+A layer stores its quantized codes as `weight`, its scales beside them, and JSON metadata (its "mark") that names the format. The mark
+also says whether the weight was rotated before quantization, which ComfyUI calls ConvRot.
+The mark is either the tensor `comfy_quant`, or an entry of `_quantization_metadata` in the file's header.
 """
 
 import math
@@ -24,7 +25,7 @@ from aiprod_components.models.tensor_file import TensorFile
 INT8 = "int8_tensorwise"  # despite its name, it may have one scale per row
 NVFP4 = "nvfp4"
 ROTATION_GROUP_SIZES = (4, 16, 64, 256, 1024, 4096)  # the valid group sizes of the ConvRot rotation
-# CuBLAS stores NVFP4's block scales in tiles of this size, and so do the files.
+# cuBLAS stores NVFP4's block scales in tiles of this size, and so do the files.
 TILE_ROWS = 128
 TILE_BLOCKS = 4
 # The hint at the end of each error message.

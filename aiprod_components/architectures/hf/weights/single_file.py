@@ -31,7 +31,10 @@ BORROWED_NAME_TABLES = {"AutoencoderKLQwenImage": "AutoencoderKLWan"}
 WAN_VAE_RENAMINGS = {
     r"(down|up)samples\.(\d+)\.\1samples\.\d+\.(resample|time_conv)": r"\1_blocks.\2.\1sampler.\3",
     r"(down|up)samples\.(\d+)\.\1samples": r"\1_blocks.\2.resnets",
-    **{rf"(resnets\.\d+)\.residual\.{at}": rf"\1.{name}" for at, name in ((0, "norm1"), (2, "conv1"), (3, "norm2"), (6, "conv2"))},
+    r"(resnets\.\d+)\.residual\.0": r"\1.norm1",
+    r"(resnets\.\d+)\.residual\.2": r"\1.conv1",
+    r"(resnets\.\d+)\.residual\.3": r"\1.norm2",
+    r"(resnets\.\d+)\.residual\.6": r"\1.conv2",
     r"(resnets\.\d+)\.shortcut": r"\1.conv_shortcut",
 }
 # Renamings that diffusers' tables lack for LTX-2.3 and later. They are applied after the table.

@@ -68,7 +68,7 @@ def test_a_given_audio_comes_out_as_it_went_in(sampler: str, stages: LocalStages
 def test_images_that_follow_a_given_audio_share_no_step_with_others(stages: LocalStages, heard: AudioLatents):
     denoiser = stages["denoiser"]
     states = [denoiser.start(some_draft(pins=pins)) for pins in ((AudioPin(heard, 0, (0, 33)),), ())]
-    with pytest.raises(ValueError, match="all or none a given sound"):
+    with pytest.raises(ValueError, match="all or none given audio"):
         denoiser.step(states)
 
 

@@ -284,7 +284,7 @@ def test_what_is_longer_than_the_video_is_cut_with_a_warning(model):
 
 
 REFUSED = {
-    "sounds alone": (lambda: {AUDIOS: [voice(1)]}, IMAGES, "sounds alone"),
+    "sounds alone": (lambda: {AUDIOS: [voice(1)]}, IMAGES, "audio alone"),
     "ten pictures": (lambda: {IMAGES: [still()] * 10}, IMAGES, "9"),
     "four videos": (lambda: {VIDEOS: [clip(moving(13))] * 4}, VIDEOS, "3"),
     "thirteen": (lambda: {IMAGES: [still()] * 9, VIDEOS: [clip(moving(13))] * 2, AUDIOS: [voice(1)] * 2}, IMAGES, "got 13"),
