@@ -152,9 +152,9 @@ def measure_quality(run: ModelRun, reader: FrameReader, watcher: Watcher) -> Qua
                 _write(folder / "made" / f"{number}.txt", span.captions[0].encode(errors="replace"))
             watch(number + 1)
     vae, enlarged, upsampled, refined = (Similarity(*map(fmean, zip(*each, strict=True))) for each in zip(*found, strict=True))
-    lpips = recipe.alexnet and compare_videos(_pairs(folder, "decoded", spans), alexnet=Path(recipe.alexnet)).lpips
-    fvd = recipe.i3d and compare_videos(_pairs(folder, "made", spans), i3d=Path(recipe.i3d)).fvd
-    return Quality(len(spans), vae, enlarged, upsampled, refined, lpips or None, fvd or None)
+    lpips = compare_videos(_pairs(folder, "decoded", spans), alexnet=Path(recipe.alexnet)).lpips if recipe.alexnet else None
+    fvd = compare_videos(_pairs(folder, "made", spans), i3d=Path(recipe.i3d)).fvd if recipe.i3d else None
+    return Quality(len(spans), vae, enlarged, upsampled, refined, lpips, fvd)
 
 
 def make_samples(run: ModelRun) -> list[bytes]:

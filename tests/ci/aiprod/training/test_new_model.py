@@ -15,7 +15,7 @@ from safetensors.torch import load_file
 
 from aiprod import Keyframe, VideoGenerator, VideoSettings
 from aiprod.training.model_upload import model_files
-from aiprod.training.pretrain import sizes
+from aiprod.training.pretrain import quality, sizes
 from aiprod.training.pretrain.model_folder import ModelFolder, link_all
 from aiprod.training.pretrain.parts import PARTS, dependent_parts
 from aiprod.training.pretrain.pixels import FrameReader, half_resolution
@@ -90,6 +90,14 @@ def copied(made, tmp_path):
 
 def weights_in(model):
     return {str(file.relative_to(model)): file.read_bytes() for file in model.rglob("*.safetensors")}
+
+
+def test_a_perfect_score_of_0_counts_as_measured(copied, monkeypatch):
+    monkeypatch.setattr(quality, "compare_videos", lambda *_, **__: SimpleNamespace(lpips=0.0, fvd=0.0))  # a stand-in for the judges
+    planned = plan_model(copied.run, {}, parts=(), folder=None, watcher=Watching())
+    planned = replace(planned, recipe=planned.recipe.model_copy(update={"alexnet": "alexnet.pth", "i3d": "i3d.pt"}))
+    measured = quality.measure_quality(planned, FrameReader(planned.footage.held_out), Watching())
+    assert (measured.lpips, measured.fvd) == (0, 0)
 
 
 def test_every_part_reports_a_loss_on_held_out_clips(made):
