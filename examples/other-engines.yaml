@@ -26,6 +26,7 @@ applications:
       key_variable: H3_KEY
       defaults: {size: 1344x768, num_frames: 124, fps: 24}
       size_multiple: 32
+      prompt_bytes: 16000
       dialect:
         add: {aspect_ratio: $aspect_ratio}
         omit: [negative_prompt, guidance_scale]

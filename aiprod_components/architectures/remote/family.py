@@ -48,6 +48,14 @@ class RemoteFamily(Family):
         model = self.options.model
         return model if model and not model.startswith("/") else None
 
+    def truncation(self, text: str) -> str | None:
+        """Return a warning if the server may truncate a prompt. Its tokenizer is unknown, and its answer does not tell."""
+        size = len(text.encode())
+        if size <= self.options.prompt_bytes:
+            return None
+        limit = f"{self.options.prompt_bytes} bytes (its option prompt_bytes)"
+        return f"{self.name}'s server may cut a prompt of over {limit}, and this has {size}"
+
     def replicas_error(self, stage: str) -> str | None:
         """Return why a stage cannot have several replicas, or None if it can."""
         return f"{self.engine.title} swaps videos that overlap" if stage == "engine" and self.engine.swaps_results else None

@@ -47,6 +47,10 @@ class RemoteOptions(Options):
         int | None,
         Field(ge=8, le=128, description="Widths and heights are rounded to a multiple of it; 16 for sglang and fastvideo, else 8."),
     ] = None
+    prompt_bytes: Annotated[
+        int,
+        Field(ge=1, description="Bytes of a prompt that its model is sure to read; a longer prompt needs `allow_partial`."),
+    ] = 2000  # about Wan's 512 tokens
     defaults: Annotated[VideoDefaults | None, Field(description="size, num_frames and fps of requests that name none.")] = None
     dialect: Annotated[
         Dialect | None,

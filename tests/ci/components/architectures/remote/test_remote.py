@@ -326,3 +326,15 @@ def test_options_that_cannot_be_are_named(options: dict[str, Any], said: str) ->
 def test_the_example_is_accepted_and_has_every_engine() -> None:
     config = check_config(ROOT / "examples/other-engines.yaml")
     assert {application["args"].get("engine") for application in config["applications"]} == {None, *ENGINES}
+
+
+@pytest.mark.parametrize("field", ["prompt", "negative_prompt"])
+def test_a_prompt_that_the_server_may_cut_is_refused_unless_its_model_is_known_to_read_it(field: str) -> None:
+    def read(fields: dict[str, Any], **options: Any) -> Any:
+        family = family_at("http://127.0.0.1:1", **options)
+        return RequestReader({"h3": family}).read(Body({"prompt": "a ball", field: "a red ball " * 300, **fields}, is_json=True))
+
+    with pytest.raises(InvalidRequestError, match=rf"{field}: .*prompt_bytes.*3300.*allow_partial"):
+        read({})
+    assert read({"allow_partial": True}).losses
+    assert not read({}, prompt_bytes=3300).warnings
