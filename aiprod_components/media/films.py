@@ -185,12 +185,12 @@ def read_film_mask(path: Path, shape: VideoShape) -> Mask:
         return receive_mask(task, answers, shape)
 
 
-def read_film_audio(path: Path, *, seconds: float) -> Float[np.ndarray, "2 N"]:
-    """Return stereo samples at SAMPLE_RATE from the first frame on, with silence where the audio track has none.
+def read_film_audio(path: Path, *, seconds: float, start: float = 0.0) -> Float[np.ndarray, "2 N"]:
+    """Return stereo samples at SAMPLE_RATE from the second `start` on, with silence where the audio track has none.
 
     Raises InvalidMediaError when the file has no audio that can be decoded.
     """
-    (samples,) = stream_film_audio(path, [(0.0, seconds)])
+    (samples,) = stream_film_audio(path, [(start, start + seconds)])
     return samples
 
 

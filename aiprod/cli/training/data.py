@@ -84,7 +84,7 @@ def check(
         rows = [with_prompts(row, family) for row in read_rows(clips, encoding=encoding)]
         sheet_path = choose_sheet_path(clips, rows, requested=sheet)
     with counted("checking", len(rows)) as watch:
-        checked = check_clips(rows, make_buckets(family), audio=trains_audio(family), watch=watch)
+        checked = check_clips(rows, make_buckets(family), audio=trains_audio(family), in_spans=True, watch=watch)
     used = sum(clip.bucket is not None for clip in checked)
     if as_json:
         print_json({"given": len(rows), "used": used, "left_out": len(checked) - used, "clips": [describe_clip(clip) for clip in checked]})
@@ -134,6 +134,7 @@ def cache(
             make_buckets(family),
             inspection_cache=default_inspection_cache(),
             audio=trains_audio(family),
+            in_spans=True,
             with_images=False,
             watch=watch,
         )
@@ -147,11 +148,11 @@ def cache(
             examples = latent_cache.encode_clips(used, watch=watch)
         else:
             examples = [example for shard in _on_workers(workers, encode, used, runs_model=True, watch=watch) for example in shard]
-    err.say(f"{len(examples)} of {len(rows)} clips are in {folder}; `aiprod data check` says why others are left out")
+    err.say(f"{len(used)} of {len(rows)} clips are in {folder}; `aiprod data check` says why others are left out")
     if decode is not None:
         with counted("decoding", len(examples)) as watch:
             latent_cache.decode(examples, decode, watch=watch)
-    print_result(folder, {"folder": str(folder), "given": len(rows), "cached": len(examples)}, as_json=as_json)
+    print_result(folder, {"folder": str(folder), "given": len(rows), "cached": len(used)}, as_json=as_json)
 
 
 data.command()(split)
@@ -304,7 +305,7 @@ def _trained_as(clip: "Clip") -> tuple[str, str, str, str]:
     size = f"{bucket.width}x{bucket.height}"
     if info.num_frames == 1:
         return size, "1", "", ""
-    return size, str(bucket.num_frames), f"{bucket.frame_rate:g}", f"0 to {min(clip.seconds, info.seconds):.2f} of {info.seconds:.2f}"
+    return size, str(bucket.num_frames), f"{bucket.frame_rate:g}", f"0 to {min(clip.end_seconds, info.seconds):.2f} of {info.seconds:.2f}"
 
 
 def describe_clip(clip: "Clip") -> dict[str, Any]:
@@ -314,7 +315,7 @@ def describe_clip(clip: "Clip") -> dict[str, Any]:
         "caption": clip.row.caption,
         "other_captions": list(clip.row.other_captions),
         "bucket": None if clip.bucket is None else asdict(clip.bucket),
-        "seconds": [0.0, round(clip.seconds, 3)] if clip.bucket is not None else None,
+        "seconds": [0.0, round(clip.end_seconds, 3)] if clip.bucket is not None else None,
         "with_sound": clip.with_audio,
         "reason": clip.reason or None,
         "notes": list(clip.notes),

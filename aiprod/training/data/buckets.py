@@ -20,6 +20,7 @@ LENGTH_RATIO = 0.75  # each bucket length is this fraction of the next longer on
 MIN_LATENT_FRAMES = 3  # length of the shortest video bucket
 ASPECT_TOLERANCE = 0.05  # aspect ratios that differ from a clip's by less than this fraction count as equally near
 MAX_UPSCALING = 1.25  # max factor by which a clip is upscaled; more would teach blur
+MIN_REMAINDER_FRACTION = 0.25  # the frames left after a clip's whole spans get another span only if they exceed this fraction of a span
 
 
 @dataclass(frozen=True)
@@ -90,6 +91,12 @@ def choose_bucket(info: VideoFileInfo, buckets: Iterable[VideoShape]) -> VideoSh
 def count_frames_at_rate(info: VideoFileInfo, frame_rate: float) -> int:
     """Return how many frames a clip covers at this rate; one frame period may be missing."""
     return int(info.seconds * exact_rate(frame_rate) + 1e-6) + 1
+
+
+def span_starts(frames: int, *, length: int) -> tuple[int, ...]:
+    """Return the first frames of evenly spaced spans of this length, which cover `frames` and overlap as little as possible."""
+    count = math.ceil(frames / length - MIN_REMAINDER_FRACTION)
+    return tuple(dict.fromkeys(round(index * (frames - length) / max(count - 1, 1)) for index in range(count)))
 
 
 def upscaling_factor(info: VideoFileInfo, bucket: VideoShape) -> float:

@@ -9,7 +9,7 @@ import json
 import logging
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from functools import cached_property, partial
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -77,6 +77,7 @@ class Example:
     audio: Path | None = None  # normalized audio tokens, if audio is trained
     source: Path | None = None  # the clip's video file
     other_captions: tuple[str, ...] = ()
+    start: int = 0  # the span's first frame in the clip
 
 
 class _View(NamedTuple):
@@ -85,23 +86,24 @@ class _View(NamedTuple):
     path: Path
     digest: str  # hash of the file's content
     shape: VideoShape
+    start: int
     control: str | None = None
 
     def read(self) -> UInt8[Tensor, "1 T H W 3"]:
         with drop_inspection_on_failure(self.digest, default_inspection_cache()):
-            pixels = torch.from_numpy(read_film(self.path, self.shape))[None]
+            pixels = torch.from_numpy(read_film(self.path, self.shape, start=self.start))[None]
         return pixels if self.control is None else CONTROLS[self.control](pixels)
 
 
-def _views_of(clip: Clip, control: Control | None) -> tuple[_View, _View | None]:
-    """Return the views of a used clip and of its reference."""
+def _views_of(clip: Clip, start: int, control: Control | None) -> tuple[_View, _View | None]:
+    """Return the views of a used clip and of its reference, for the span that begins at the frame `start`."""
     row, video = clip.row, clip.bucket
     assert video is not None
-    own = _View(row.video, clip.digest, video)
+    own = _View(row.video, clip.digest, video, start)
     if control is None:
         return own, None
     smaller = VideoShape(video.num_frames, video.height // control.downscale, video.width // control.downscale, video.frame_rate)
-    return own, _View(row.reference or row.video, clip.companion_digests.get("reference", clip.digest), smaller, control.name)
+    return own, _View(row.reference or row.video, clip.companion_digests.get("reference", clip.digest), smaller, start, control.name)
 
 
 def read_latents(file: Path, *, name: str) -> Float[Tensor, "1 ..."]:
@@ -147,21 +149,23 @@ class Cache:
         return stages, StageCodec(stages) if own is None else own(self._family, self._device)
 
     def encode_clips(self, clips: Sequence[Clip], *, control: Control | None = None, watch: ProgressCallback) -> list[Example]:
-        """Encode what is not there yet, and return the clips that are used. Raises InvalidRequestError naming a clip that overflows."""
+        """Encode what is not there yet, and return an example for each span. Raises InvalidRequestError naming a clip that overflows."""
         examples = list[Example]()
         stages, codec = self._open()
-        used = (clip for clip in clips if clip.bucket is not None)
+        spans = ((clip, start) for clip in clips if clip.bucket is not None for start in clip.starts)
+        clips_done = 0
         threads = min(torch.get_num_threads(), MAX_CLIPS_DECODED_AHEAD)
-        with prefetching(partial(self._read_missing, control=control), used, threads=threads) as coming:
-            for clip, missing in coming:
+        with prefetching(partial(self._read_missing, control=control), spans, threads=threads) as coming:
+            for (clip, start), missing in coming:
                 for view, pixels in missing.result().items():
                     self._encode(view, pixels, codec, name=clip.row.name)
-                examples.append(self._example(clip, control, stages))
-                watch(len(examples))
+                examples.append(self._example(clip, start, control, stages))
+                clips_done += start == clip.starts[-1]
+                watch(clips_done)
         return examples
 
-    def _read_missing(self, clip: Clip, *, control: Control | None) -> dict[_View, Tensor]:
-        return {view: view.read() for view in _views_of(clip, control) if view is not None and not is_cached(self._latents(view))}
+    def _read_missing(self, span: tuple[Clip, int], *, control: Control | None) -> dict[_View, Tensor]:
+        return {view: view.read() for view in _views_of(*span, control) if view is not None and not is_cached(self._latents(view))}
 
     def _encode(self, view: _View, pixels: Tensor, codec: Codec, *, name: str) -> None:
         encoded = codec.encode_clip(pixels, view.shape)
@@ -169,25 +173,27 @@ class Cache:
             raise InvalidRequestError(f"the latents of {name} are not finite; leave the clip out", field="data")
         save_atomically({key: tensor.contiguous() for key, tensor in encoded.items()}, self._latents(view))
 
-    def _example(self, clip: Clip, control: Control | None, stages: LocalStages) -> Example:
-        """Encode a clip's mask and audio, and name all its files."""
+    def _example(self, clip: Clip, start: int, control: Control | None, stages: LocalStages) -> Example:
+        """Encode a span's mask and audio, and name all its files."""
         row = clip.row
-        own, followed = _views_of(clip, control)
+        own, followed = _views_of(clip, start, control)
         reference, follows = (None, None) if followed is None else (self._latents(followed), followed.path)
-        mask = None if row.mask is None else self._mask(row.mask, clip.companion_digests["mask"], own.shape)
-        audio = self._audio(clip, own.shape, stages) if clip.with_audio else None
-        return Example(row.name, row.caption, own.shape, self._latents(own), reference, mask, follows, audio, row.video, row.other_captions)
+        mask = None if row.mask is None else self._mask(row.mask, clip.companion_digests["mask"], own.shape, start)
+        audio = self._audio(clip, own.shape, start, stages) if clip.with_audio else None
+        return Example(
+            row.name, row.caption, own.shape, self._latents(own), reference, mask, follows, audio, row.video, row.other_captions, start
+        )
 
     def _latents(self, view: _View) -> Path:
-        return self._file("latents", [view.digest, asdict(view.shape), view.control, self._fingerprints["vae_encoder"]])
+        return self._file("latents", [view.digest, asdict(view.shape), view.control, self._fingerprints["vae_encoder"]], start=view.start)
 
-    def _audio(self, clip: Clip, video: VideoShape, stages: LocalStages) -> Path:
+    def _audio(self, clip: Clip, video: VideoShape, start: int, stages: LocalStages) -> Path:
         """Cache the audio of the clip's span as the denoiser sees it."""
-        file = self._file("sound", [clip.digest, video.num_frames, video.frame_rate, self._fingerprints["audio_encoder"]])
+        file = self._file("sound", [clip.digest, video.num_frames, video.frame_rate, self._fingerprints["audio_encoder"]], start=start)
         if not is_cached(file):
             assert self._audio_tokens is not None
             # The stage gets the span alone, since the clip may be longer and larger than an upload.
-            samples = torch.from_numpy(read_film_audio(clip.row.video, seconds=clip.seconds))
+            samples = torch.from_numpy(read_film_audio(clip.row.video, seconds=clip.seconds, start=start / video.frame_rate))
             span = InputAudio(encode_audio(Waveform(samples[None], SAMPLE_RATE), container="wav"))
             latents = stages["audio_encoder"].run(EncodeAudio(span, 0.0, video), NoProgress()).audio
             tokens = self._audio_tokens.of_latents(self._family, latents)
@@ -196,14 +202,14 @@ class Cache:
             save_atomically({LATENTS_KEY: tokens.contiguous()}, file)
         return file
 
-    def _mask(self, path: Path, digest: str, video: VideoShape) -> Path:
+    def _mask(self, path: Path, digest: str, video: VideoShape, start: int) -> Path:
         """Cache each latent's loss weight: the fraction of its pixels that the mask selects."""
-        file = self._file("mask", [digest, asdict(video), asdict(self._family.grid), self._fingerprints["vae_encoder"]])
+        file = self._file("mask", [digest, asdict(video), asdict(self._family.grid), self._fingerprints["vae_encoder"]], start=start)
         if not is_cached(file):
-            mask = read_film_mask(path, video)
+            mask = read_film_mask(path, replace(video, num_frames=start + video.num_frames))
             for warning in mask.warnings:
                 logger.warning("the mask %s", warning)
-            light = torch.stack([torch.from_numpy(frame) for frame in mask.frames])[None].float() / 255
+            light = torch.stack([torch.from_numpy(frame) for frame in mask.frames[start:]])[None].float() / 255
             save_atomically({"weights": latent_means(light, grid=self._family.grid)}, file)
         return file
 
@@ -234,7 +240,8 @@ class Cache:
             mark_as_output([file], folder)
             watch(done)
 
-    def _file(self, kind: str, content: Any) -> Path:
+    def _file(self, kind: str, content: Any, *, start: int = 0) -> Path:
+        content = [content, start] if start else content
         return self._folder / kind / f"{hashlib.sha256(json.dumps(content).encode()).hexdigest()[:32]}.safetensors"
 
     @cached_property

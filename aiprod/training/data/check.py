@@ -5,7 +5,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
-from aiprod.training.data.buckets import NoBucket, choose_bucket, count_frames_at_rate, upscaling_factor
+from aiprod.training.data.buckets import NoBucket, choose_bucket, count_frames_at_rate, span_starts, upscaling_factor
 from aiprod.training.data.files import printable_name
 from aiprod.training.data.inspection import Inspection, Pixels, inspect_files
 from aiprod.training.data.parts import columns_selecting_part
@@ -18,6 +18,7 @@ from aiprod_components.values import VideoShape
 
 FRAME_RATE_TOLERANCE = 0.01  # relative difference up to which a clip's frame rate counts as the bucket's
 MIN_AUDIBLE_PEAK = 1e-3  # peak amplitude (-60 dB) below which an audio track counts as muted
+SPLIT_SECONDS = 5.5  # max length of a clip from `aiprod data split`, unless --longest is raised
 # A checked clip has notes: sentences about what is unusual in it. These are the first words of the notes that report defects.
 CUT_NOTE = "has a cut"
 BARS_NOTE = "has black bars"
@@ -49,11 +50,17 @@ class Clip:
     images: tuple[Pixels, ...] = field(default=(), repr=False, compare=False)  # thumbnails of the trained frames
     companion_digests: Mapping[str, str] = field(default_factory=dict[str, str])  # digests of the "reference" and "mask" files
     with_audio: bool = False  # the clip's audio is trained too
+    starts: tuple[int, ...] = (0,)  # the first frame of each span that is trained, at the bucket's rate
 
     @property
     def seconds(self) -> float:
-        """How much of the clip is used, from its beginning."""
+        """The length of one span: a piece of the clip that fills its bucket."""
         return 0.0 if self.bucket is None else self.bucket.num_frames / self.bucket.frame_rate
+
+    @property
+    def end_seconds(self) -> float:
+        """The time at which the last span ends."""
+        return 0.0 if self.bucket is None else self.starts[-1] / self.bucket.frame_rate + self.seconds
 
     def left_out(self, reason: str) -> "Clip":
         return replace(self, bucket=None, reason=reason, notes=(), images=(), with_audio=False)
@@ -68,6 +75,13 @@ def defect_warnings(clips: Sequence[Clip], extra_checks: Mapping[str, Callable[[
     used = [clip for clip in clips if clip.bucket is not None]
     affected_names = {warning: [clip.row.name for clip in used if applies(clip)] for warning, applies in tests.items()}
     return [f"{len(names)} of {len(used)} clips, such as {names[0]}, {warning}" for warning, names in affected_names.items() if names]
+
+
+def is_too_long(clip: Clip) -> bool:
+    """Return whether a span has too little of what the clip's caption describes: under half, or under a third of a short clip."""
+    if clip.info is None or clip.bucket is None:
+        return False
+    return clip.info.seconds > clip.seconds * (2 if clip.info.seconds > SPLIT_SECONDS else 3)
 
 
 def has_note(clip: Clip, *, beginning: str) -> bool:
@@ -90,13 +104,14 @@ def check_clips(
     needs_reference: bool = False,
     audio: bool = False,
     with_images: bool = True,
+    in_spans: bool = False,
     watch: Callable[[int], None] = lambda done: None,
 ) -> list[Clip]:
     """Check all rows, and call `watch` with the number that are done.
 
     The folder `inspection_cache` caches the results of earlier checks, by content. Clips that are found there are not decoded, and have no
     images. With `audio`, each clip's audio is checked too. The images are for a contact sheet, and take 170 kB of memory per
-    clip.
+    clip. With `in_spans`, a clip that is longer than its bucket is covered by several spans, unless it `is_too_long`.
     """
 
     videos = [row.video for row in rows if not row.error]
@@ -106,12 +121,12 @@ def check_clips(
     seen = inspect_files(
         videos, companions, buckets=buckets, inspection_cache=inspection_cache, watch=lambda fraction: watch(int(fraction * len(rows)))
     )
-    clips = [_check(row, seen, buckets, needs_reference=needs_reference) for row in rows]
+    clips = [_check(row, seen, buckets, needs_reference=needs_reference, in_spans=in_spans) for row in rows]
     watch(len(rows))
     return list(_without_doubles(_check_audio(clips, inspection_cache=inspection_cache) if audio else clips))
 
 
-def _check(row: Row, seen: Inspections, buckets: Sequence[VideoShape], *, needs_reference: bool) -> Clip:
+def _check(row: Row, seen: Inspections, buckets: Sequence[VideoShape], *, needs_reference: bool, in_spans: bool) -> Clip:
     if row.error:
         return Clip(row, reason=row.error)
     if isinstance(inspection := seen[row.video], InvalidMediaError):
@@ -128,6 +143,7 @@ def _check(row: Row, seen: Inspections, buckets: Sequence[VideoShape], *, needs_
     if needs_reference and row.reference is None:
         return replace(clip, reason="has no reference; put one of the same name into the folder reference")
     digests = dict[str, str]()
+    videos = [inspection.info]
     for kind, file in (("reference", row.reference), ("mask", row.mask)):
         if file is None:
             continue
@@ -136,7 +152,11 @@ def _check(row: Row, seen: Inspections, buckets: Sequence[VideoShape], *, needs_
         if other.info.num_frames > 1 and count_frames_at_rate(other.info, bucket.frame_rate) < bucket.num_frames:
             return replace(clip, reason=f"has a {kind} that is too short: {other.info.seconds:.2f} s")
         digests[kind] = other.digest
+        videos += [other.info] if other.info.num_frames > 1 else []
     clip = replace(clip, bucket=bucket, companion_digests=digests, images=inspection.images)
+    if in_spans and bucket.num_frames > 1 and not is_too_long(clip):
+        frames = min(count_frames_at_rate(info, bucket.frame_rate) for info in videos) - 1  # the last one may be missing
+        clip = replace(clip, starts=span_starts(max(frames, bucket.num_frames), length=bucket.num_frames))
     return replace(clip, notes=(*row.notes, *_name_mask(row), *_notes(inspection, clip)))
 
 
@@ -200,7 +220,7 @@ def _notes(inspection: Inspection, clip: Clip) -> Iterator[str]:
         yield "HDR, converted to sRGB"
     if upscaling_factor(info, bucket) > 1:
         yield f"enlarged from {info.width}x{info.height}"
-    if inside := [f"{at:.2f}" for at in inspection.cuts if at < clip.seconds]:
+    if inside := [f"{at:.2f}" for at in inspection.cuts if at < clip.end_seconds]:
         yield f"{CUT_NOTE} at {', '.join(inside)} s; `aiprod data split` divides it there"
 
 

@@ -66,6 +66,7 @@ def check_dataset(recipe: TuningRecipe, family: Family, watcher: Watcher, *, fol
             inspection_cache=default_inspection_cache(),
             needs_reference=recipe.reference is not None and recipe.reference.control == "video",
             audio=recipe.sound,
+            in_spans=recipe.long_clips != "beginning",
             watch=watch,
         )
     trains_only_audio_layers = recipe.sound and recipe.kind != "full" and set(recipe.layers) == {"sound"}

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from aiprod.training.data.buckets import count_frames_at_rate, trained_shape
-from aiprod.training.data.check import Clip, defect_warnings, trains_audio
+from aiprod.training.data.check import Clip, defect_warnings, is_too_long, trains_audio
 from aiprod.training.data.split import MIN_CLIP_SECONDS
 from aiprod.training.engine import checkpoints, starts
 from aiprod.training.engine.checkpoints import saved_step
@@ -59,7 +59,6 @@ PRESERVATION_FRACTION = 0.2  # with a trigger word: the default fraction of clip
 FIRST_FRAME_FRACTION = 0.1
 SAMPLED_CLIPS = 3  # number of clips whose first frame is read, to warn of clips that do not suit the model
 THUMBNAIL = VideoShape(1, 64, 64, 16.0)  # the size at which those frames are read
-SPLIT_SECONDS = 5.5  # max length of a clip from `aiprod data split`, unless --longest is raised
 AUDIO_LAYERS = {"sound", "both"}  # the layer groups that contain layers which only audio trains
 # Everyday prompts for prior preservation: a LoRA that learns a trigger word is trained to leave their videos unchanged.
 ORDINARY_PROMPTS = (
@@ -125,7 +124,7 @@ class Run:
     def warnings_of_clips(self) -> list[str]:
         """What the model would learn wrongly of the clips, and what it would not see."""
         loss = "are trained only at their beginning, which their captions may not describe; use `aiprod data split --longest`"
-        return defect_warnings(self.clips, {loss: _is_long})
+        return defect_warnings(self.clips, {loss: is_too_long})
 
     @property
     def used(self) -> list[Clip]:
@@ -389,16 +388,9 @@ def _check(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, folde
     return Run(recipe, open_family(recipe), clips, folder, needs)
 
 
-def _is_long(clip: Clip) -> bool:
-    """Return whether under half of a clip is trained, or under a third of a short one."""
-    if clip.info is None or clip.bucket is None:
-        return False
-    return clip.info.seconds > clip.seconds * (2 if clip.info.seconds > SPLIT_SECONDS else 3)
-
-
 def _check_lengths(clips: Sequence[Clip]) -> None:
     """Raise InvalidRequestError for clips whose captions would be learnt with a small part of what they describe."""
-    if not (long := [clip for clip in clips if _is_long(clip)]):
+    if not (long := [clip for clip in clips if is_too_long(clip)]):
         return
     first = long[0]
     assert first.info is not None

@@ -121,7 +121,8 @@ class TuningRecipe(Strict):
     trigger: str | None = None
     caption: str | None = None  # of clips that have none
     encoding: EncodingName | None = None  # of captions and tables that are not UTF-8
-    # Clips that are much longer than `size`. A new run refuses them; a recipe without the field trains their beginning.
+    # A new run trains clips that are longer than `size` in several spans, and refuses much longer ones. With "beginning", as in a
+    # recipe without the field, only the first span of each clip is trained.
     long_clips: Literal["refused", "beginning"] = "beginning"
     size: VideoSize  # the largest size, length and rate that clips are trained at
     steps: PositiveInt

@@ -106,7 +106,7 @@ def _parts_to_train(run: Run, watcher: Watcher) -> Generator[PartToTrain]:
     with _memory_errors(recipe, "the encoders", way_out=f"{float8_advice}{OUT_OF_MEMORY_HINT}"):
         examples, prompts = _encode(run, watcher)
     gc.collect()  # hooks hold their networks in cycles
-    sampler = Sampler(recipe, family, examples, folder=folder)
+    sampler = Sampler(recipe, family, [example for example in examples if example.start == 0], folder=folder)
     if sampler.prompts and is_rank_zero():
         watcher.say("making samples without the LoRA")
         with _memory_errors(recipe, "the samples", way_out=f"add samples.count=0, or {OUT_OF_MEMORY_HINT}"):

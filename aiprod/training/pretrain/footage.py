@@ -12,7 +12,7 @@ from math import ceil
 from pathlib import Path
 from typing import Any
 
-from aiprod.training.data.buckets import count_frames_at_rate, make_buckets
+from aiprod.training.data.buckets import count_frames_at_rate, make_buckets, span_starts
 from aiprod.training.data.cache import default_inspection_cache
 from aiprod.training.data.check import Clip, check_clips, defect_warnings, has_note
 from aiprod.training.data.files import printable_name
@@ -29,7 +29,6 @@ from aiprod_components.families.model_file import FAMILY
 from aiprod_components.models.text.languages import find_language
 from aiprod_components.values import VideoShape
 
-MIN_REMAINDER_FRACTION = 0.25  # the frames left after a clip's whole spans get another span only if they exceed this fraction of a span
 MIN_UNCROPPED_FRACTION = 2 / 3  # warn if cropping leaves less than this fraction of a frame
 HELD_OUT_FRACTION = 0.1  # fraction of the videos that are held out
 MAX_HELD_OUT = 64  # max clips that are held out
@@ -164,8 +163,7 @@ def cut_into_spans(clips: Iterable[Clip], *, max_spans: int | None = None) -> li
         assert clip.bucket is not None
         length = clip.bucket.num_frames
         frames = _frames_of(clip) if max_spans is None else min(_frames_of(clip), max_spans * length)
-        count = ceil(frames / length - MIN_REMAINDER_FRACTION)
-        starts = dict.fromkeys(round(index * (frames - length) / max(count - 1, 1)) for index in range(count))
+        starts = span_starts(frames, length=length)
         spans += [Span(clip.row.video, clip.digest, clip.row.captions, start, clip.bucket, clip.with_audio) for start in starts]
     return spans
 

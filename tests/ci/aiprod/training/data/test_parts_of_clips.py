@@ -2,9 +2,13 @@
 
 import json
 
+import numpy as np
 import pytest
+import torch
 
+from aiprod.training.data.cache import Cache, read_latents
 from aiprod.training.data.check import check_clips
+from aiprod.training.data.entries import read_cache_entry
 from aiprod.training.data.rows import read_rows
 from aiprod.training.finetune.dataset import record_clips
 from aiprod.training.finetune.planner import plan_run
@@ -106,3 +110,31 @@ def test_a_row_for_a_part_of_its_file_is_left_out(cells, film):
 )
 def test_a_row_for_a_whole_file_or_for_one_that_is_already_cut_is_used(cells, film):
     assert not reason_for(cells, film)
+
+
+def latents_of(run, folder):
+    examples = Cache(folder, run.family, device=torch.device("cpu")).encode_clips(run.used, watch=lambda done: None)
+    return [
+        (read_latents(each.latents, name=""), read_cache_entry(each.mask, name="")["weights"].mean().round().item()) for each in examples
+    ]
+
+
+def test_a_clip_that_is_longer_than_the_trained_length_is_trained_to_its_end(tmp_path):
+    frames = moving(80)
+    frames[47:] = moving(33)[:, ::-1]  # the last span differs from the first
+    mask = np.zeros_like(frames)
+    mask[47:] = 255
+    for name, part in {"whole": slice(None), "end": slice(47, None)}.items():
+        (tmp_path / name / "mask").mkdir(parents=True)
+        write(tmp_path / name / "a.mp4", frames[part], heard=False)
+        write(tmp_path / name / "mask" / "a.mp4", mask[part], heard=False)
+
+    def trained(name, **wishes):
+        return latents_of(plan_run(tmp_path / name, {"caption": "a square", **wishes}, folder=tmp_path / "run", watcher=Quiet()), tmp_path)
+
+    (first, first_weight), _, (last, last_weight) = trained("whole")
+    ((end, _),) = trained("end")
+    assert (last - end).norm() < (first - end).norm() / 4  # the two files differ by their compression
+    assert (first_weight, last_weight) == (0, 1)
+    ((beginning, _),) = trained("whole", long_clips="beginning")
+    assert torch.equal(beginning, first)
