@@ -46,6 +46,13 @@ def _normalize_phrase(phrase: str) -> str:
 
 def normalize_text(text: str) -> str:
     """Normalize a text: fold its case, drop hyphens, and put spaces around each word and punctuation mark."""
-    plain = re.sub(r"[_-]", " ", unicodedata.normalize("NFKC", text).casefold().replace("i\u0307", "i"))
-    separated = "".join(each if unicodedata.category(each)[0] in "LMN" else f" {each} " for each in plain)
-    return f" {' '.join(separated.split())} "
+    folded = unicodedata.normalize("NFKC", text).casefold()
+    folded = folded.replace("i\u0307", "i")  # the Turkish İ folds to an i with a combining dot
+    plain = re.sub(r"[_-]", " ", folded)
+    separated = "".join(character if _is_in_word(character) else f" {character} " for character in plain)
+    words = " ".join(separated.split())
+    return f" {words} "
+
+
+def _is_in_word(character: str) -> bool:
+    return unicodedata.category(character)[0] in "LMN"  # a letter, a combining mark or a number

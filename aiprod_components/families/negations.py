@@ -44,5 +44,7 @@ def find_negation(before: str, after: str) -> str | None:
         return joined[0].strip().replace(" ' ", "'")
     earlier = before.split()
     later = after.split()
-    near = (word for word in (*earlier[-2:], *later[:1]) if word in ADJACENT_NEGATIONS)
-    return next((word for word in (*earlier, *later) if word in NEGATIONS), None) or next(near, None)
+    neighbours = [*earlier[-2:], *later[:1]]
+    found = [word for word in (*earlier, *later) if word in NEGATIONS]
+    found += [word for word in neighbours if word in ADJACENT_NEGATIONS]
+    return found[0] if found else None

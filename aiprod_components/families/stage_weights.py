@@ -48,27 +48,31 @@ def fetch_stage_weights(family: Family, stage: str, weights: str) -> Path:
     if (name := find_name(weights)) is None:
         return Path(weights)
     networks = family.networks_of(stage)
-    return name.fetch([file for file in name.sizes if re.split("[/.]", file)[0] in networks and file.endswith((".json", ".safetensors"))])
+    # `name.sizes` lists the repository's files. A network's files are NETWORK.* or NETWORK/*.
+    network_files = [file for file in name.sizes if re.split("[/.]", file)[0] in networks]
+    return name.fetch([file for file in network_files if file.endswith((".json", ".safetensors"))])
 
 
 def _check_same_network(given: NetworkDescription, own: NetworkDescription, *, file: Path) -> None:
-    shapes = (given.shapes, own.shapes) if given.shapes and own.shapes else ({}, {})
-    if error := _difference(given.config, own.config, say=_short) or _difference(*shapes, say=_size):
+    error = _first_difference(given.config, own.config, describe=_describe_value)
+    if not error and given.shapes and own.shapes:  # random weights have no shapes to compare
+        error = _first_difference(given.shapes, own.shapes, describe=_describe_shape)
+    if error:
         raise CheckpointError(
             f"{file} is of another network than the family's: {error}; name weights of the same one, or change the family's args"
         )
 
 
-def _difference(given: Mapping[str, Any], own: Mapping[str, Any], *, say: Callable[[Any], str]) -> str | None:
+def _first_difference(given: Mapping[str, Any], own: Mapping[str, Any], *, describe: Callable[[Any], str]) -> str | None:
     for name in sorted(given.keys() | own.keys()):
         if (value := given.get(name)) != (expected := own.get(name)):
-            return f"{name} is {say(value)}, and {say(expected)} there"
+            return f"{name} is {describe(value)}, and {describe(expected)} there"
     return None
 
 
-def _short(value: Any) -> str:
+def _describe_value(value: Any) -> str:
     return json.dumps(value, default=str)[:MAX_VALUE_CHARACTERS]
 
 
-def _size(shape: tuple[int, ...] | None) -> str:
+def _describe_shape(shape: tuple[int, ...] | None) -> str:
     return "missing" if shape is None else "x".join(map(str, shape)) or "a number"

@@ -31,7 +31,8 @@ def fetch_weights(weights: str) -> Path:
     if MODEL_FILE in name.sizes:
         patterns = (*LORA_FILES, *TOKENIZER_FILES)
         nested_files = [file for file in name.sizes if file.count("/") == 1]
-        name.fetch([file for file in nested_files if any(map(PurePosixPath(file).match, patterns))])
+        wanted = [file for file in nested_files if any(PurePosixPath(file).match(pattern) for pattern in patterns)]
+        name.fetch(wanted)
         name.fetch_notes(["README.md"])
     return fetch_model(name)
 

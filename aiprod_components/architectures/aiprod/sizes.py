@@ -73,16 +73,19 @@ def make(name: str, weights: str | None, options: BackboneOptions) -> Family:
 
 def _check_optional(family: Family) -> None:
     """Raise CheckpointError if an optional network has a config but no weights: it would be left out unnoticed."""
+    if family.weights is None:
+        return
     for network in (*AUDIO_NETWORKS, "reward"):
-        if family.weights is not None and (config := family.weights / f"{network}.json").is_file() and not family.has(network):
+        config = family.weights / f"{network}.json"
+        if config.is_file() and not family.has(network):
             raise CheckpointError(f"{config} has no {network}.safetensors beside it; fetch that file, or delete the config to do without")
 
 
 def _is_miniature(name: str, weights: str | None) -> bool:
     """Return whether the weights have the miniature's size.
 
-    A folder with a `model.json` never has. Otherwise a built-in name decides, and for any other name the denoiser's
-    config.
+    A folder with a `model.json` is a user's model, and so never the miniature. For other folders, a built-in name tells
+    the size. Under any other name, the denoiser's config tells it.
     """
     if weights is None or weights == RANDOM_WEIGHTS:
         return name == MINIATURE

@@ -25,7 +25,8 @@ def warn_of_request(family: Family, request: VideoRequest, plan: Plan) -> list[s
     encoded = [step.call.picture for step in plan.steps if isinstance(step.call, EncodeImage)]
     images = [image for image in encoded if isinstance(image, InputImage)]
     input_video = _input_video_of(request)
-    prompts = list(request.prompts) if any(isinstance(step.call, EncodePrompt) for step in plan.steps) else []
+    uses_prompts = any(isinstance(step.call, EncodePrompt) for step in plan.steps)
+    prompts = list(request.prompts) if uses_prompts else []
     # Whether a camera LoRA has to move the camera, with no input video to follow.
     needs_camera_move = request.has_images and input_video is None and _moves_camera(request, family)
     has_media = bool(images) or isinstance(request, Retake | ICLora)
@@ -53,4 +54,5 @@ def _moves_camera(request: VideoRequest, family: Family) -> bool:
     if not isinstance(request, WithLoras) or request.num_frames == 1:
         return False
     named = [family.lora(lora.name) for lora in request.loras]
-    return any(lora and lora.camera not in (None, "static") for lora in (*named, request.camera_lora(named, family)))
+    loras = [*named, request.camera_lora(named, family)]
+    return any(lora and lora.camera not in (None, "static") for lora in loras)

@@ -42,7 +42,8 @@ def _run_on_the_host(layer: nn.Module) -> None:
     """Run a layer on the CPU, and move its results back to the meta device."""
 
     def move_to_cpu(_: nn.Module, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
-        return tuple(each.cpu() if isinstance(each, Tensor) else each for each in args), kwargs | {"device": torch.device("cpu")}
+        cpu_args = tuple(arg.cpu() if isinstance(arg, Tensor) else arg for arg in args)
+        return cpu_args, kwargs | {"device": torch.device("cpu")}
 
     layer.register_forward_pre_hook(move_to_cpu, with_kwargs=True)
     layer.register_forward_hook(lambda _, __, outputs: tuple(each.to("meta") for each in outputs))

@@ -61,7 +61,9 @@ class PartialPipeline:
         self._family = family
         self._parts = parts
         self._device = device
-        self._settings = {key: value for key, value in read_json(family.folder / INDEX).items() if not isinstance(value, list)}
+        index = read_json(family.folder / INDEX)
+        # In model_index.json, a list is a part's library and class. All other entries are settings of the pipeline.
+        self._settings = {key: value for key, value in index.items() if not isinstance(value, list)}
 
     @property
     def vae(self) -> Any:

@@ -60,7 +60,8 @@ def attend_sparsely(transformer: Any, sparse: SparseConfig) -> None:
 
     def begin(_: nn.Module, __: Any, kwargs: dict[str, Any]) -> None:
         latents = kwargs["hidden_states"]
-        attention.begin(tuple(side // each for side, each in zip(latents.shape[2:], patch, strict=True)), latents.device)
+        token_grid = tuple(side // patch_side for side, patch_side in zip(latents.shape[2:], patch, strict=True))
+        attention.begin(token_grid, latents.device)
 
     for layer in layers:
         layer.sparse = attention

@@ -52,7 +52,7 @@ class SparseLayers:
     def _are_among(self, keys: Collection[str]) -> bool:
         """Return whether these tensor names include the layers. Raises CheckpointError if `required` layers are missing."""
         method = self.sparse.method
-        found = any(map(method.is_own, keys))
+        found = any(map(method.is_added_tensor, keys))
         if self.required and not found:
             raise CheckpointError(
                 f"sparsity {self.sparse.sparsity:g} needs weights that are trained for {method.title}, and {self.source} has no "

@@ -25,21 +25,24 @@ class SparseMethod:
         alternatives = "|".join(map(re.escape, self.stored))
         return f"(?:{alternatives})"
 
-    def is_own(self, key: str) -> bool:
+    def is_added_tensor(self, key: str) -> bool:
         """Return whether a checkpoint's tensor belongs to an added layer."""
         return re.search(rf"blocks\.\d+\.{self.pattern}\.", key) is not None
 
     def aliases(self, layers: Iterable[str]) -> dict[str, str]:
         """Map each name that a checkpoint may use for an added layer to its name among the network's `layers`."""
-        own = f"attn1.{self.layer}"
-        return {layer.removesuffix(own) + name: layer for layer in layers if layer.endswith(own) for name in self.stored}
+        suffix = f"attn1.{self.layer}"
+        added_layers = [layer for layer in layers if layer.endswith(suffix)]
+        return {layer.removesuffix(suffix) + name: layer for layer in added_layers for name in self.stored}
 
 
 SELF_ATTENTION = ("attn1.", "self_attn.")  # the self-attention module's name in diffusers, and in the original Wan
 # Video Sparse Attention and Sparse-Linear Attention. Each lists every combination of the prefixes and spellings under
 # which checkpoints store its layer, such as `self_attn.to_gate_compress`.
-VSA = SparseMethod("VSA", "to_gate_compress", tuple(f"{place}{to}gate_compress" for place in ("", *SELF_ATTENTION) for to in ("", "to_")))
-SLA = SparseMethod("SLA", "proj_l", tuple(f"{place}{inner}proj_l" for place in SELF_ATTENTION for inner in ("", "attn_op.local_attn.")))
+_VSA_NAMES = tuple(prefix + name for prefix in ("", *SELF_ATTENTION) for name in ("gate_compress", "to_gate_compress"))
+_SLA_NAMES = tuple(prefix + name for prefix in SELF_ATTENTION for name in ("proj_l", "attn_op.local_attn.proj_l"))
+VSA = SparseMethod("VSA", "to_gate_compress", _VSA_NAMES)
+SLA = SparseMethod("SLA", "proj_l", _SLA_NAMES)
 
 
 @dataclass(frozen=True)
@@ -53,5 +56,5 @@ class SparseConfig:
         """Return the checkpoint's tensors to load, with the added layers renamed to the network's names."""
         method = self.method
         if not self.sparsity:
-            return {key: each for key, each in stored.items() if not method.is_own(key)}
+            return {key: each for key, each in stored.items() if not method.is_added_tensor(key)}
         return {re.sub(rf"^(blocks\.\d+)\.{method.pattern}\.", rf"\1.attn1.{method.layer}.", key): each for key, each in stored.items()}

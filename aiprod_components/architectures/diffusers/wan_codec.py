@@ -45,10 +45,13 @@ class WanCodec:
         frames = rearrange(pixels.to(self._device), "b t h w c -> b c t h w") / 255 * 2 - 1
         encoded = {LATENTS_KEY: as_tokens(self._encode(frames))}
         # An image-to-video model is conditioned on the clip's first frame, and some also on its last.
-        if known_frames := [frame for field, frame in (("image", 0), ("last_frame", -1)) if field in self._family.required_fields]:
+        frame_of_field = {"image": 0, "last_frame": -1}
+        known_frames = [frame for field, frame in frame_of_field.items() if field in self._family.required_fields]
+        if known_frames:
             encoded[CONDITION_KEY] = self._condition(frames, known_frames)
             if self._family.has("image_encoder"):
-                encoded[IMAGE_EMBEDS_KEY] = self._embed_images([Image.fromarray(pixels[0, frame].numpy()) for frame in known_frames])
+                images = [Image.fromarray(pixels[0, frame].numpy()) for frame in known_frames]
+                encoded[IMAGE_EMBEDS_KEY] = self._embed_images(images)
         return {name: tensor.cpu() for name, tensor in encoded.items()}
 
     def _encode(self, frames: Float[Tensor, "1 3 T H W"]) -> Float[Tensor, "1 c t h w"]:

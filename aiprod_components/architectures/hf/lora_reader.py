@@ -56,10 +56,11 @@ class LibraryLoraReader:
         # Let diffusers convert small dummy tensors, to learn the new names.
         outline = _outline(file)
         layout = self._converted(file, outline)[0]
-        used_roles = {*SCALAR_ROLES, *(role for layer in layout.layers.values() for role in layer.keys)}
         # A role is a kind of tensor, such as a down factor or an alpha. Report as skipped the tensors whose role is
         # gone after diffusers' conversion, such as DoRA's magnitudes.
-        dropped = [key for key in outline if (found := KEY.fullmatch(key)) and ROLES[found["role"]] not in used_roles]
+        used_roles = {*SCALAR_ROLES, *(role for layer in layout.layers.values() for role in layer.keys)}
+        matches = {key: KEY.fullmatch(key) for key in outline}
+        dropped = [key for key, match in matches.items() if match and ROLES[match["role"]] not in used_roles]
         return replace(layout, skipped=(*layout.skipped, *dropped))
 
     def load(self, file: Path) -> "Lora":

@@ -61,6 +61,7 @@ class Shards:
         """Call an attention with this rank's heads of all tokens, and return the result for this rank's tokens."""
         if self.ranks == 1:
             return attend(*parts)
+        # Queries, keys and values are exchanged as one tensor.
         return self.to_token_shards(attend(*self.to_head_shards(torch.cat(parts)).chunk(len(parts))))
 
     def to_head_shards(self, x: Float[Tensor, "B s H D"]) -> Float[Tensor, "B S h D"]:

@@ -30,8 +30,10 @@ def is_modular_index(file: Path, index: Config) -> bool:
 
 def modular_class_name(index: Config) -> str:
     """Return a modular pipeline's class name, or that of its blocks if it has no class of its own."""
-    names = [index.get("_class_name"), index.get(BLOCKS_CLASS_KEY)]
-    return next((str(each)[:MAX_QUOTED] for each in names if each and each != "ModularPipeline"), "ModularPipeline")
+    for name in (index.get("_class_name"), index.get(BLOCKS_CLASS_KEY)):
+        if name and name != "ModularPipeline":
+            return str(name)[:MAX_QUOTED]
+    return "ModularPipeline"
 
 
 def modular_error(source: Path | str, index: Config, *, served: Iterable[str]) -> CheckpointError:

@@ -61,7 +61,8 @@ def convert_file(
         raise InvalidRequestError(f"{source} is of LTX-2 {file_version}, not {version}; leave out --version", field="version")
     convert(source, folder, base=base, variant=chosen_variant, watch=watch)
     lines = [f"{folder}: LTX-2 {file_version}, {chosen_variant}; serve it with args: {{name: ltx2, weights: {folder}}}"]
-    if chosen_variant == "dev" and not (lora_file := folder / "loras" / "distilled.safetensors").is_file():
+    lora_file = folder / "loras" / "distilled.safetensors"
+    if chosen_variant == "dev" and not lora_file.is_file():
         lines.append(f"its refiner needs the distilled LoRA at {lora_file}")
     return lines
 

@@ -19,15 +19,17 @@ from torch import Tensor
 
 @torch.inference_mode()
 def encode_reference(pipeline: Any, frames: UInt8[np.ndarray, "T H W 3"], *, watch: Callable[[], None]) -> Float[Tensor, "1 C t h w"]:
-    """Return the same latents as diffusers' block, if the video has a length that H3 encodes. Otherwise hold its last frame up to one.
+    """Encode a reference video to the same latents as diffusers' block does.
 
-    Diffusers cuts such a video instead. `watch` is called after each clip, and may raise to stop the work.
+    H3 encodes only certain lengths. A video of another length is padded by repeating its last frame, whereas diffusers
+    cuts it. `watch` is called after each clip, and may raise to stop the work.
     """
     config = pipeline.vae.config
-    # H3 encodes videos of n * `length` + `rest` frames, where `length` is the frames of one clip.
-    length = pipeline.vae_frames_per_chunk
-    rest = pipeline.vae_latents_per_chunk
-    padded_length = max(math.ceil((len(frames) - rest) / length), 1) * length + rest
+    # A valid length consists of whole clips and a fixed number of extra frames.
+    clip_frames = pipeline.vae_frames_per_chunk
+    extra_frames = pipeline.vae_latents_per_chunk
+    clip_count = max(math.ceil((len(frames) - extra_frames) / clip_frames), 1)
+    padded_length = clip_count * clip_frames + extra_frames
     frame_numbers = torch.arange(padded_length).clamp(max=len(frames) - 1)
     # The VAE drops the last `token_drop` latents of whatever it encodes. That must happen once, at the end of the
     # video, so encode the clips with a copy that drops none. The copy shares the weights.
@@ -35,7 +37,7 @@ def encode_reference(pipeline: Any, frames: UInt8[np.ndarray, "T H W 3"], *, wat
     vae.register_to_config(token_drop=0)
 
     moments: list[Tensor] = []  # each clip's means and log-variances
-    for numbers in frame_numbers.split(length):
+    for numbers in frame_numbers.split(clip_frames):
         clip = torch.from_numpy(frames)[numbers]
         pixels = rearrange(clip.to(vae.device), "t h w c -> 1 c t h w").float() / 255
         pixels = (pixels - _by_channel(pipeline.pixel_mean, pixels)) / _by_channel(pipeline.pixel_std, pixels)

@@ -32,9 +32,10 @@ class H3Inputs(Inputs):
         return {"tokenizer": tokenizer, "processor": processor}
 
     def for_prompt(self, prompt: str) -> Values:
-        if token := next((each for each in (IMAGE_TOKEN, VIDEO_TOKEN) if each in prompt), None):
+        reserved = [token for token in (IMAGE_TOKEN, VIDEO_TOKEN) if token in prompt]
+        if reserved:
             way_out = "name an image as <Picture 1>, and a video as <Video 1>"
-            raise InvalidRequestError(f"prompt has {token}, which the model reserves; {way_out}", field="prompt")
+            raise InvalidRequestError(f"prompt has {reserved[0]}, which the model reserves; {way_out}", field="prompt")
         return {"prompt": prompt}
 
     def for_media(self, images: DecodedMedia) -> Values:

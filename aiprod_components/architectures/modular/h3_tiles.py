@@ -44,12 +44,13 @@ def _lay_out_axis(length: int, *, size: int, min_overlap: int, unit: int) -> Axi
     """Cover `length` pixels with the fewest tiles of `size`. `unit` is the pixels per latent.
 
     The tiles usually cover more than needed. That excess is spread over the overlaps in whole latents: each overlap
-    grows by `each` latents, and the first `wider` overlaps by one more.
+    grows by the same number of latents, and the first overlaps share what remains.
     """
     if length <= size:
         return Axis(length, [])
     seams = math.ceil((length - size) / (size - min_overlap))
-    extra_latents, remainder = divmod((size + seams * (size - min_overlap) - length) // unit, seams)
+    covered = size + seams * (size - min_overlap)
+    extra_latents, remainder = divmod((covered - length) // unit, seams)
     return Axis(size, [min_overlap + unit * (extra_latents + (seam < remainder)) for seam in range(seams)])
 
 

@@ -43,9 +43,10 @@ def read_made_video(data: bytes, *, name: str, image: InputImage | None = None, 
     except (FFmpegError, IndexError) as error:
         raise EngineError(f"{name}'s server sent {len(data)} bytes that are no video; see that its url leads to its API") from error
     # The check compares coarse grids of mean colours.
-    first_frame_colours = (
-        None if image is None else cells_of(torch.from_numpy(read_image(image, height=shape.height, width=shape.width))[0])[0]
-    )
+    first_frame_colours = None
+    if image is not None:
+        resized = read_image(image, height=shape.height, width=shape.width)
+        first_frame_colours = cells_of(torch.from_numpy(resized)[0])[0]
     return Video(data, shape, digest.hexdigest(), findings=check.findings(picture=first_frame_colours))
 
 

@@ -56,7 +56,8 @@ def _check_gaps(file: Path, entries: list[Any]) -> None:
     for entry in entries:
         begin = int(entry.data_offset)
         places[entry.name] = Entry(dtype=entry.tensor_type.name, shape=entry.data.shape, data_offsets=(begin, begin + int(entry.n_bytes)))
-    if gap := next(filter(None, map(Gaps(file, places).find, places)), None):
+    gaps = map(Gaps(file, places).find, places)
+    if gap := next(filter(None, gaps), None):
         raise truncated_file_error(file, f"{file} is not a whole GGUF file ({gap})", way_out=repair_hint(file))
 
 
