@@ -5,13 +5,14 @@ from collections.abc import Iterator, Mapping
 from aiprod_components.files.written_values import meant_or_all
 from deployments.config.autoscaling import GPUsArgs
 from deployments.config.defaults import FAMILY
+from deployments.config.mistakes import Mistake, mistake
 from deployments.config.view import Deployment, ServeConfig
 
 # Serve's scaling delays. They must be 0 in a fixed pool, or they would hold up a GPU that the policy moves.
 DELAYS = ("upscale_delay_s", "downscale_delay_s", "downscale_to_zero_delay_s")
 
 
-def gpus_errors(config: ServeConfig) -> Iterator[str]:
+def gpus_errors(config: ServeConfig) -> Iterator[Mistake]:
     """Yield a message for each mistake in the policies' `cards`, such as a pool that two applications describe differently.
 
     Each application's own options have been validated already.
@@ -25,38 +26,37 @@ def gpus_errors(config: ServeConfig) -> Iterator[str]:
             for name in gpus.deployments:
                 if name not in scaled:
                     known = meant_or_all(name, scaled, others="it scales")
-                    yield f"{at}.deployments has {name}, which WorkPolicy does not scale; {known}"
+                    yield mistake(f"{at}.deployments", f"has {name}, which WorkPolicy does not scale; {known}")
                     continue
                 owner = name.rpartition(".")[0]
                 owners_pools = [each for each in policies[owner].cards if name in each.deployments]
                 if owners_pools != [gpus]:
                     way_out = f"write this entry in the policy of {owner} too, and no other with it"
-                    yield f"{at}.deployments has {name}, whose own cards differ; {way_out}"
+                    yield mistake(f"{at}.deployments", f"has {name}, whose own cards differ; {way_out}")
                 yield from _deployment_errors(scaled[name], gpus.deployments[name], at=name)
             if gpus.deployments.keys() <= scaled.keys():
                 yield from _count_errors(gpus, scaled, at=at)
 
 
-def _deployment_errors(deployment: Deployment, gpus_per_replica: int, *, at: str) -> Iterator[str]:
+def _deployment_errors(deployment: Deployment, gpus_per_replica: int, *, at: str) -> Iterator[Mistake]:
     """Check one deployment of a pool. `gpus_per_replica` is the number that the pool states for it."""
     for option in DELAYS:
         if delay := getattr(deployment.scaling, option):
             reason = "which holds up a GPU that the policy moves"
-            yield f"{at}.autoscaling_config.{option} is {delay:g}, {reason}; set 0"
+            yield mistake(f"{at}.autoscaling_config.{option}", f"is {delay:g}, {reason}; set 0")
     if (gpus := deployment.needs.get("GPU", 0)) > gpus_per_replica:
-        yield f"{at} takes {gpus:g} GPUs a replica, but its policy's cards count {gpus_per_replica}; raise that"
+        yield mistake(at, f"takes {gpus:g} GPUs a replica, but its policy's cards count {gpus_per_replica}; raise that")
 
 
-def _count_errors(gpus: GPUsArgs, scaled: Mapping[str, Deployment], *, at: str) -> Iterator[str]:
+def _count_errors(gpus: GPUsArgs, scaled: Mapping[str, Deployment], *, at: str) -> Iterator[Mistake]:
     """Check that a pool has enough GPUs for its deployments' minimum replicas, and for their initial replicas."""
     minimum = 0
     initial = 0
     for name, each in gpus.deployments.items():
         minimum += each * max(scaled[name].scaling.min_replicas, 1)
         initial += each * scaled[name].first_replicas
-    given = f"{at}.count is {gpus.count}"
     if minimum > gpus.count:
         way_out = "lower min_replicas, or let stages take turns in a shared process"
-        yield f"{given}, but its deployments need {minimum} GPUs when all have work; {way_out}"
+        yield mistake(f"{at}.count", f"is {gpus.count}, but its deployments need {minimum} GPUs when all have work; {way_out}")
     elif initial > gpus.count:
-        yield f"{given}, but its deployments start on {initial} GPUs; lower initial_replicas"
+        yield mistake(f"{at}.count", f"is {gpus.count}, but its deployments start on {initial} GPUs; lower initial_replicas")

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 from aiprod_components.stage_table import SAMPLING_STAGES
 from aiprod_components.stages.distributed.subgroup_sizes import subgroup_sizes
+from deployments.config.mistakes import Mistake, mistake
 from deployments.config.view import ActorOptions, Deployment
 
 ONE_NODE = "STRICT_PACK"  # Ray's placement strategy that keeps all bundles on one node
@@ -16,25 +17,25 @@ SPELLINGS = {"cpu": "CPU", "num_cpus": "CPU", "gpu": "GPU", "num_gpus": "GPU"}
 Bundle = dict[str, float]
 
 
-def placement_errors(deployment: Deployment) -> Iterator[str]:
+def placement_errors(deployment: Deployment) -> Iterator[Mistake]:
     """Yield a message for each mistake that would put ranks on several nodes, or leave a rank without a GPU."""
     at = deployment.qualified_name  # each message begins with APPLICATION.DEPLOYMENT
     bundles = deployment.placement_group_bundles
     strategy = deployment.placement_group_strategy
     if not bundles and strategy is not None:
-        yield f"{at}.placement_group_strategy is {strategy}, but there are no placement_group_bundles; add them, or remove it"
+        yield mistake(f"{at}.placement_group_strategy", f"is {strategy}, but there are no placement_group_bundles; add them, or remove it")
     if misspelt := [name for bundle in bundles for name in bundle if name in SPELLINGS]:
-        yield f"{at}.placement_group_bundles asks for {misspelt[0]}; Ray calls it {SPELLINGS[misspelt[0]]}"
+        yield mistake(f"{at}.placement_group_bundles", f"asks for {misspelt[0]}; Ray calls it {SPELLINGS[misspelt[0]]}")
     elif bundles:
         yield from _replica_errors(bundles[0], deployment.ray_actor_options, at=at)
     if len(bundles) > 1:
         yield from _rank_errors(bundles, at=at)
         if strategy != ONE_NODE:
             value = "missing, which means PACK" if strategy is None else strategy
-            yield f"{at}.placement_group_strategy is {value}, but ranks must be on one node; set {ONE_NODE}"
+            yield mistake(f"{at}.placement_group_strategy", f"is {value}, but ranks must be on one node; set {ONE_NODE}")
     min_ranks = deployment.user_config.get("min_ranks")  # its type is checked elsewhere
     if isinstance(min_ranks, int) and (error := min_ranks_error(min_ranks, stage=deployment.name, ranks=deployment.ranks)):
-        yield f"{at}.user_config.{error}"
+        yield Mistake(f"{at}.user_config.min_ranks", f"{at}.user_config.{error}")
 
 
 def min_ranks_error(min_ranks: int | None, *, stage: str, ranks: int) -> str | None:
@@ -54,25 +55,27 @@ def min_ranks_error(min_ranks: int | None, *, stage: str, ranks: int) -> str | N
     return None
 
 
-def _replica_errors(bundle: Bundle, options: ActorOptions, *, at: str) -> Iterator[str]:
+def _replica_errors(bundle: Bundle, options: ActorOptions, *, at: str) -> Iterator[Mistake]:
     """Compare the replica's resources with the first bundle."""
     cpus = options.num_cpus
     gpus = options.num_gpus
     first = f"the replica's bundle (the first of placement_group_bundles) has {_text(bundle)}"
     if gpus != (has := bundle.get("GPU", 0)):
-        yield f"{at}.ray_actor_options.num_gpus is {gpus:g}, but {first}; set num_gpus: {has:g}"
+        yield mistake(f"{at}.ray_actor_options.num_gpus", f"is {gpus:g}, but {first}; set num_gpus: {has:g}")
     if cpus > (has := bundle.get("CPU", 0)):
-        yield f"{at}.ray_actor_options.num_cpus is {cpus:g}, but {first}; set at most {has:g}, or CPU: {cpus:g} in every bundle"
+        yield mistake(
+            f"{at}.ray_actor_options.num_cpus", f"is {cpus:g}, but {first}; set at most {has:g}, or CPU: {cpus:g} in every bundle"
+        )
 
 
-def _rank_errors(bundles: list[Bundle], *, at: str) -> Iterator[str]:
+def _rank_errors(bundles: list[Bundle], *, at: str) -> Iterator[Mistake]:
     """Check that each rank has one GPU, or none, and as much as the others: they share the work evenly."""
     for number, bundle in enumerate(bundles):
-        place = f"{at}.placement_group_bundles.{number} has {_text(bundle)}"
+        place = f"{at}.placement_group_bundles.{number}"
         if bundle.get("GPU", 0) not in (0, 1):
-            yield f"{place}; a rank uses one GPU: give every GPU a bundle with GPU: 1"
+            yield mistake(place, f"has {_text(bundle)}; a rank uses one GPU: give every GPU a bundle with GPU: 1")
         elif bundle != bundles[0]:
-            yield f"{place}, but the first has {_text(bundles[0])}; make all bundles equal"
+            yield mistake(place, f"has {_text(bundle)}, but the first has {_text(bundles[0])}; make all bundles equal")
 
 
 def _text(bundle: Bundle) -> str:

@@ -1,11 +1,10 @@
 """Read serve_config.yaml and find its mistakes before anything starts.
 
-Ray Serve ignores misspelt options, and fails late or never on values that do not fit together. The checks here yield messages
-that begin with the option's path, as in `miniature.denoiser.num_replicas`, and name the value and the fix.
+Ray Serve ignores misspelt options, and fails late or never on values that do not fit together. The checks here yield mistakes,
+whose messages begin with the option's path, as in `miniature.denoiser.num_replicas`, and name the value and the fix.
 A builder is the function in `deployments/graph.py` that an application's `import_path` names.
 """
 
-import re
 from collections.abc import Container, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Literal
@@ -33,6 +32,7 @@ from aiprod_components.stages import stages_of
 from deployments.addresses import LOOPBACK, is_local_host
 from deployments.config.defaults import API, API_BUILDER, DISPATCHER, FAMILY, FAMILY_BUILDER, INGRESS, MODERATOR, SHARED, SHARED_BUILDER
 from deployments.config.gpus import gpus_errors
+from deployments.config.mistakes import Mistake, mistake, mistake_in
 from deployments.config.placement import placement_errors
 from deployments.config.policies import policy_errors, slot_errors
 from deployments.config.settings import ApiArgs, DispatcherConfig, FamilyArgs, NoConfig, SharedArgs, SharedConfig, StageConfig
@@ -99,7 +99,10 @@ def _read(path: str | Path, *, in_cluster: bool) -> tuple[YamlFile, ServeConfig]
     _raise_if_errors(file, list(_replica_errors(file.content)))
     _raise_if_errors(
         file,
-        [describe_validation_error(file.content, error, ServeDeploySchema)[1] for error in correct_slips(file.content, ServeDeploySchema)],
+        [
+            Mistake(*describe_validation_error(file.content, error, ServeDeploySchema))
+            for error in correct_slips(file.content, ServeDeploySchema)
+        ],
     )
     if in_cluster:
         ours = [each for each in file.content["applications"] if not _is_foreign(each)]
@@ -110,14 +113,14 @@ def _read(path: str | Path, *, in_cluster: bool) -> tuple[YamlFile, ServeConfig]
     return file, config
 
 
-def _replica_errors(config: Mapping[str, Any]) -> Iterator[str]:
+def _replica_errors(config: Mapping[str, Any]) -> Iterator[Mistake]:
     """Correct each `num_replicas` that is a text and means one thing, and describe the others."""
     for application in _mappings(config.get("applications")):
         for deployment in _mappings(application.get("deployments")):
             written = deployment.get("num_replicas")
             if isinstance(written, str) and correct_slips(deployment, _Replicas, strict=True):
                 at = f"{name_of(application)}.{deployment.get('name')}.num_replicas"
-                yield f"{at} is the text {shown(written)}; write a whole number, or auto"
+                yield mistake(at, f"is the text {shown(written)}; write a whole number, or auto")
 
 
 def _mappings(listed: Any) -> list[dict[str, Any]]:
@@ -125,17 +128,24 @@ def _mappings(listed: Any) -> list[dict[str, Any]]:
     return [each for each in listed if isinstance(each, dict)] if isinstance(listed, list) else []
 
 
-def _raise_if_errors(file: YamlFile, errors: Sequence[str]) -> None:
-    """Raise ConfigError if there are errors. Each begins with its option's path, which gives its line; repeats add their paths."""
+def _raise_if_errors(file: YamlFile, errors: Sequence[Mistake]) -> None:
+    """Raise ConfigError if there are errors, with the line of each. One that is repeated in other places is said once."""
     found: dict[str, tuple[str, set[int]]] = {}
-    for error in errors:
-        place = re.split(r"[:\s]", error, maxsplit=1)[0].split(".")
-        alike = error.removeprefix(".".join(place if place[-1].isdigit() else place[:-1]))
-        _, lines = found.setdefault(alike, (error, set()))
+    for option, message in errors:
+        place = _split_path(option, file.content)
+        alike = message.removeprefix(".".join(place if place[-1].isdigit() else place[:-1]))
+        _, lines = found.setdefault(alike, (message, set()))
         lines.add(file.line_of(place))
     if found:
         said = [f"line{'s' if len(lines) > 1 else ''} {', '.join(map(str, sorted(lines)))}: {error}" for error, lines in found.values()]
         raise ConfigError(f"{file.path}: {'; '.join(said)}")
+
+
+def _split_path(option: str, config: Mapping[str, Any]) -> list[str]:
+    """Return the parts of an option's path. An application's name, such as `wan2.2-5b`, is one part."""
+    names = (str(name_of(application)) for application in _mappings(config.get("applications")))
+    name = max((name for name in names if option.startswith(f"{name}.")), key=len, default=None)
+    return option.split(".") if name is None else [name, *option.removeprefix(f"{name}.").split(".")]
 
 
 def applications_of(builder: str, config: Mapping[str, Any]) -> list[dict[str, Any]]:
@@ -148,17 +158,17 @@ def with_api_args(config: Mapping[str, Any], args: Mapping[str, Any]) -> dict[st
     (api,) = applications_of(API_BUILDER, config)
     changed = {**api["args"], **args}
     if errors := list(_invalid_fields(changed, ApiArgs, at="api.args")):
-        raise ConfigError("; ".join(errors))
+        raise ConfigError("; ".join(error.message for error in errors))
     return {**config, "applications": [{**each, "args": changed} if each is api else each for each in config["applications"]]}
 
 
 def check_exposure(config: ServeConfig, *, host: str) -> None:
     """Raise ConfigError if an API without keys would listen on this address and be reachable from other machines."""
     if errors := list(_exposure_errors(config, host=host)):
-        raise ConfigError("; ".join(errors))
+        raise ConfigError("; ".join(error.message for error in errors))
 
 
-def _option_errors(config: dict[str, Any]) -> Iterator[str]:
+def _option_errors(config: dict[str, Any]) -> Iterator[Mistake]:
     yield from _unknown_keys(config, ServeDeploySchema, at="config")
     yield from _unknown_keys(config.get("http_options") or {}, HTTPOptionsSchema, at="http_options")
     yield from _unknown_keys(config.get("grpc_options") or {}, gRPCOptionsSchema, at="grpc_options")
@@ -166,11 +176,11 @@ def _option_errors(config: dict[str, Any]) -> Iterator[str]:
         yield from _application_errors(application)
 
 
-def _application_errors(application: dict[str, Any]) -> Iterator[str]:
+def _application_errors(application: dict[str, Any]) -> Iterator[Mistake]:
     name = name_of(application)
     yield from _unknown_keys(application, ServeApplicationSchema, at=name)
     if application["import_path"] not in BUILDERS:
-        yield f"{name}.import_path is {application['import_path']!r}; the builders are {', '.join(BUILDERS)}"
+        yield mistake(f"{name}.import_path", f"is {application['import_path']!r}; the builders are {', '.join(BUILDERS)}")
         return
     args, deployments = BUILDERS[application["import_path"]]
     yield from _invalid_fields(application.get("args") or {}, args, at=f"{name}.args")
@@ -180,17 +190,17 @@ def _application_errors(application: dict[str, Any]) -> Iterator[str]:
         at = f"{name}.{deployment['name']}"
         if deployment["name"] not in deployments:
             is_readable = False
-            yield f"{at} is not a deployment; {meant_or_all(deployment['name'], deployments, others='the deployments are')}"
+            yield mistake(at, f"is not a deployment; {meant_or_all(deployment['name'], deployments, others='the deployments are')}")
             continue
         if deployment["name"] == MODERATOR and not (application.get("args") or {}).get("moderation"):
-            yield f"{at} has nothing to check; set moderation in the application's args, or remove the deployment"
+            yield mistake(at, "has nothing to check; set moderation in the application's args, or remove the deployment")
         yield from _unknown_keys(deployment, DeploymentSchema, at=at)
         for block, schema in SECTION_SCHEMAS.items():
             yield from _unknown_keys(deployment.get(block) or {}, schema, at=f"{at}.{block}")
         yield from _invalid_fields(deployment.get("user_config") or {}, deployments[deployment["name"]], at=f"{at}.user_config")
         if errors := correct_slips(deployment, Deployment):
             is_readable = False
-            yield from (describe_validation_error(deployment, error, Deployment, at=at)[1] for error in errors)
+            yield from (Mistake(*describe_validation_error(deployment, error, Deployment, at=at)) for error in errors)
         else:
             yield from placement_errors(Deployment.of(deployment, application=name))
     if is_readable:
@@ -210,32 +220,32 @@ def _build(args: FamilyArgs) -> Family | AiprodError:
     return family
 
 
-def _family_errors(config: ServeConfig, built: Mapping[str, Family | AiprodError]) -> Iterator[str]:
+def _family_errors(config: ServeConfig, built: Mapping[str, Family | AiprodError]) -> Iterator[Mistake]:
     """Check that families can be built, and that the API will find them: in shared processes, or in an application of the family's name."""
     for application in config.pools:
         name = application.name
         family = built.get(name)
         if isinstance(family, AiprodError):
-            yield f"{name}.args: {family.message}"
+            yield mistake_in(f"{name}.args", family.message)
         elif family is not None:
             if family.name != name:
-                yield f"{name}.args.name is {family.name!r}; give the application the family's name"
+                yield mistake(f"{name}.args.name", f"is {family.name!r}; give the application the family's name")
             yield from _folder_errors(family, at=f"{name}.args")
             yield from _stage_errors(application, family)
             if not any(map(_is_denoiser_with_ranks, application.deployments)) and (error := family.unshared_error):
-                yield f"{name}.args.{error}, or give the denoiser placement_group_bundles"
+                yield Mistake(f"{name}.args.parallel", f"{name}.args.{error}, or give the denoiser placement_group_bundles")
         yield from slot_errors(application, slots=config.total_slots)
     yield from _sharing_errors(config, built)
     if [api.route_prefix for api in config.apis] != ["/"]:
-        yield f"exactly one application must have import_path {API_BUILDER}, with route_prefix /"
+        yield Mistake("", f"exactly one application must have import_path {API_BUILDER}, with route_prefix /")
     for api in config.apis:
         if api.name != API:
-            yield f"{api.name}.name must be {API!r}: stages look for the dispatcher there"
+            yield mistake(f"{api.name}.name", f"must be {API!r}: stages look for the dispatcher there")
         for offered, written in zip(api.args.families, api.written_args["families"], strict=True):
             own = config.served_args.get(offered.name)
             if own is None or not _is_same_family(offered, config.families[offered.name], built.get(offered.name)):
                 there = "no application here has these args" if own is None else f"application {offered.name} has {own}; write the same"
-                yield f"{api.name}.args.families has {written}, but {there}"
+                yield mistake(f"{api.name}.args.families", f"has {written}, but {there}")
 
 
 def _is_same_family(
@@ -254,7 +264,7 @@ def _is_denoiser_with_ranks(deployment: Deployment) -> bool:
     return deployment.name in (Sample.stage, SampleRest.stage) and deployment.ranks > 1
 
 
-def _sharing_errors(config: ServeConfig, built: Mapping[str, Family | AiprodError]) -> Iterator[str]:
+def _sharing_errors(config: ServeConfig, built: Mapping[str, Family | AiprodError]) -> Iterator[Mistake]:
     """Check the shared processes and their families."""
     for application in config.shared:
         yield from shared_errors(application)
@@ -264,21 +274,21 @@ def _sharing_errors(config: ServeConfig, built: Mapping[str, Family | AiprodErro
             at = f"{application.name}.args.families.{number}"
             family = built.get(args.name)
             if isinstance(family, AiprodError):
-                yield f"{at}: {family.message}"
+                yield mistake_in(at, family.message)
             elif not _is_same_family(args, config.families[args.name], family):
                 written = application.written_args["families"][number]
                 other = config.served_args[args.name]
-                yield f"{at} is {written}, but elsewhere {args.name} has {other}; write the same, or choose another name"
+                yield mistake(at, f"is {written}, but elsewhere {args.name} has {other}; write the same, or choose another name")
             elif family is not None:
                 yield from _folder_errors(family, at=at)
                 stages = application.args.stages_of(family)
                 if process.ranks > 1:
                     yield from group_errors(family, stages, at=process.qualified_name)
                 elif Sample.stage in stages and (error := family.unshared_error):
-                    yield f"{at}.{error}"
+                    yield Mistake(f"{at}.parallel", f"{at}.{error}")
                 for stage in stages:
                     if process.max_replicas > 1 and (error := family.replicas_error(stage)):
-                        yield f"{process.qualified_name} may have several replicas, and {error}; set num_replicas: 1"
+                        yield mistake(process.qualified_name, f"may have several replicas, and {error}; set num_replicas: 1")
     shared = {each.name: each.args for each in config.shared}
     pooled = {each.name: each.args for each in config.pools}
     for name, family in built.items():
@@ -286,13 +296,13 @@ def _sharing_errors(config: ServeConfig, built: Mapping[str, Family | AiprodErro
             yield from coverage_errors(family, shared, pooled.get(name))
 
 
-def _exposure_errors(config: ServeConfig, *, host: str) -> Iterator[str]:
+def _exposure_errors(config: ServeConfig, *, host: str) -> Iterator[Mistake]:
     for api in config.apis:
         if not is_local_host(host) and not api.args.keys:
-            yield f"http_options.host is {host} while {api.name}.args.keys is off; set keys: true (--keys), or host 127.0.0.1"
+            yield mistake("http_options.host", f"is {host} while {api.name}.args.keys is off; set keys: true (--keys), or host 127.0.0.1")
 
 
-def _folder_errors(family: Family, *, at: str) -> Iterator[str]:
+def _folder_errors(family: Family, *, at: str) -> Iterator[Mistake]:
     """Check the folders of a family; `at` is the path of its args."""
     for argument, folder, files, content in (
         ("prompt_enhancer", family.prompt_enhancer, PRETRAINED_FILES, "a language model, as `hf download` fetches it"),
@@ -303,39 +313,40 @@ def _folder_errors(family: Family, *, at: str) -> Iterator[str]:
     ):
         if folder is None:
             continue
-        given = f"{at}.{argument} is {str(folder)!r}"
+        option = f"{at}.{argument}"
+        given = f"is {str(folder)!r}"
         if not folder.is_dir():
-            yield f"{given}, which is not a folder; name one with {content}"
+            yield mistake(option, f"{given}, which is not a folder; name one with {content}")
         elif missing := [pattern for pattern in files if not any(folder.glob(pattern))]:
-            yield f"{given}, which lacks {', '.join(missing)}; name a folder with {content}"
+            yield mistake(option, f"{given}, which lacks {', '.join(missing)}; name a folder with {content}")
     needed = [family.networks_of(stage)[:1] for stage in stages_of(family) if stage not in family.missing_weights]
     if lacking := dict.fromkeys(network for networks in needed for network in networks if not family.has(network)):
-        yield f"{at}.weights is {str(family.weights)!r}, which lacks {', '.join(lacking)}; name a folder that has them"
+        yield mistake(f"{at}.weights", f"is {str(family.weights)!r}, which lacks {', '.join(lacking)}; name a folder that has them")
 
 
-def _stage_errors(application: Application[FamilyArgs], family: Family) -> Iterator[str]:
+def _stage_errors(application: Application[FamilyArgs], family: Family) -> Iterator[Mistake]:
     """Check the options that depend on what a family's stages are."""
     for deployment in application.deployments:
         stage = deployment.name
         at = deployment.qualified_name
         if stage in STAGES and stage not in stages_of(family):
             way_out = "set split: true" if stage == SampleRest.stage else f"name a folder as {stage}"
-            yield f"{at} has no weights to run; {way_out} in the application's args, or remove the deployment"
+            yield mistake(at, f"has no weights to run; {way_out} in the application's args, or remove the deployment")
         elif stage in (application.args.shared_stages or ()):
-            yield f"{at} is among args.shared_stages; move its options to the shared pool, and remove it"
+            yield mistake(at, "is among args.shared_stages; move its options to the shared pool, and remove it")
         elif (weights := deployment.stage_config.weights) is not None and not is_named(weights):
             try:
                 with_weights(family, stage, Path(weights))
             except AiprodError as error:
-                yield f"{at}.user_config.weights: {error.message}"
+                yield mistake_in(f"{at}.user_config.weights", error.message)
         if deployment.scaling.min_replicas == 0 and (fault := _damage(family, stage)):
-            yield f"{at}: {fault}"
+            yield mistake_in(at, fault)
         if stage != "text_encoder" and deployment.stage_config.prompts:
-            yield f"{at}.user_config.prompts: this stage encodes no prompts; move them to text_encoder"
+            yield mistake_in(f"{at}.user_config.prompts", "this stage encodes no prompts; move them to text_encoder")
         if deployment.ranks > 1 and (fault := family.sharing_error(stage)):
-            yield f"{at}: {fault}"
+            yield mistake_in(at, fault)
         if deployment.max_replicas > 1 and (fault := family.replicas_error(stage)):
-            yield f"{at} may have several replicas, and {fault}; set num_replicas: 1"
+            yield mistake(at, f"may have several replicas, and {fault}; set num_replicas: 1")
 
 
 def _damage(family: Family, stage: str) -> str | None:
@@ -348,7 +359,7 @@ def _damage(family: Family, stage: str) -> str | None:
     return None
 
 
-def _unknown_keys(record: dict[str, Any], schema: type[BaseModel], *, at: str) -> Iterator[str]:
+def _unknown_keys(record: dict[str, Any], schema: type[BaseModel], *, at: str) -> Iterator[Mistake]:
     """Describe the keys that are no options. One that is an option in another spelling, such as `Num_Replicas`, is corrected."""
     for key in list(record):
         if key in schema.model_fields:
@@ -356,9 +367,9 @@ def _unknown_keys(record: dict[str, Any], schema: type[BaseModel], *, at: str) -
         if (meant := named(key, schema.model_fields)) is not None and meant not in record:
             record[meant] = record.pop(key)
         else:
-            yield f"{at}.{key} is not an option; {meant_or_all(key, schema.model_fields, others='the options are')}"
+            yield mistake(f"{at}.{key}", f"is not an option; {meant_or_all(key, schema.model_fields, others='the options are')}")
 
 
-def _invalid_fields(record: Mapping[str, Any], model: type[BaseModel], *, at: str) -> Iterator[str]:
+def _invalid_fields(record: Mapping[str, Any], model: type[BaseModel], *, at: str) -> Iterator[Mistake]:
     for error in correct_slips(record, model, strict=True):
-        yield describe_validation_error(record, error, model, at=at)[1]
+        yield Mistake(*describe_validation_error(record, error, model, at=at))

@@ -6,26 +6,31 @@ from aiprod_components.calls import EncodePrompt
 from aiprod_components.families.base import Family
 from aiprod_components.stage_table import SAMPLING_STAGES
 from aiprod_components.stages import stages_of, stages_on_ranks
+from deployments.config.mistakes import Mistake, mistake, mistake_in
 from deployments.config.settings import FamilyArgs, SharedArgs
 from deployments.config.view import Application
 
 
-def shared_errors(application: Application[SharedArgs]) -> Iterator[str]:
+def shared_errors(application: Application[SharedArgs]) -> Iterator[Mistake]:
     """Yield a message for each option that a shared process cannot honour."""
     for deployment in application.deployments:
         place = deployment.qualified_name
         # `user_config.prompts` needs the text encoder. A process without a list of `stages` has all stages.
         lacks_text_encoder = EncodePrompt.stage not in (application.args.stages or [EncodePrompt.stage])
         if deployment.stage_config.prompts and lacks_text_encoder:
-            yield f"{place}.user_config.prompts: these stages encode no prompts; move them to the process with {EncodePrompt.stage}"
+            yield mistake_in(
+                f"{place}.user_config.prompts", f"these stages encode no prompts; move them to the process with {EncodePrompt.stage}"
+            )
         if (ranks := deployment.ranks) > 1 and len(application.args.families) > 1:
-            problem = f"{place}.placement_group_bundles has {ranks} ranks, which serve one family only"
-            yield f"{problem}; remove them, or give each family a shared process of its own"
+            problem = f"has {ranks} ranks, which serve one family only"
+            yield mistake(f"{place}.placement_group_bundles", f"{problem}; remove them, or give each family a shared process of its own")
         if (gpus := deployment.ray_actor_options.num_gpus) > 1:
-            yield f"{place}.ray_actor_options.num_gpus is {gpus:g}, but a process has one device; set 1, and add replicas or ranks"
+            yield mistake(
+                f"{place}.ray_actor_options.num_gpus", f"is {gpus:g}, but a process has one device; set 1, and add replicas or ranks"
+            )
 
 
-def group_errors(family: Family, stages: Sequence[str], *, at: str) -> Iterator[str]:
+def group_errors(family: Family, stages: Sequence[str], *, at: str) -> Iterator[Mistake]:
     """Yield a message if the stages of a shared process with several ranks (GPUs) cannot use those ranks.
 
     Its denoiser and refiner must support ranks. If the process has neither, another of its stages must.
@@ -35,14 +40,14 @@ def group_errors(family: Family, stages: Sequence[str], *, at: str) -> Iterator[
     needed = sampling or stages_on_ranks(family, stages) or stages[:1]
     errors = filter(None, map(family.sharing_error, needed))
     for error in dict.fromkeys(errors):  # each distinct error once
-        yield f"{at}: {error}"
+        yield mistake_in(at, error)
 
 
 def coverage_errors(
     family: Family,
     processes: Mapping[str, SharedArgs],
     pooled: FamilyArgs | None,
-) -> Iterator[str]:
+) -> Iterator[Mistake]:
     """Check that each stage of a family is served by exactly one application, and that no shared process of the family is empty.
 
     `processes` has the args of all shared processes, by application name. `pooled` are the args of the family's own application,
@@ -54,20 +59,20 @@ def coverage_errors(
     for name, stages in shared.items():
         names = [each.name for each in processes[name].families]
         if names.count(family.name) > 1:
-            yield f"{name}.args.families has {family.name} twice; remove one, or give it another name"
+            yield mistake(f"{name}.args.families", f"has {family.name} twice; remove one, or give it another name")
         if not stages:
-            yield f"{name}.args.stages has no stage of {family.name}; its stages are {', '.join(stages_of(family))}"
+            yield mistake(f"{name}.args.stages", f"has no stage of {family.name}; its stages are {', '.join(stages_of(family))}")
         if twice := ", ".join(stage for stage in stages if stage in own):
-            given = f"{name}.args.families.{names.index(family.name)} is {family.name}"
+            option = f"{name}.args.families.{names.index(family.name)}"
             way_out = f"name them in {family.name}.args.shared_stages, or leave them out here"
-            yield f"{given}, which is an application with {twice} too; {way_out}"
+            yield mistake(option, f"is {family.name}, which is an application with {twice} too; {way_out}")
     hosts = {stage: [name for name, stages in shared.items() if stage in stages] for stage in stages_of(family)}
     lacking = ", ".join(stage for stage, names in hosts.items() if not names and stage not in own)
     if lacking and pooled is not None:
         way_out = "add the family to a shared process with these stages, or remove them here"
-        yield f"{family.name}.args.shared_stages has {lacking}, which nothing serves; {way_out}"
+        yield mistake(f"{family.name}.args.shared_stages", f"has {lacking}, which nothing serves; {way_out}")
     elif lacking:
-        yield f"{next(iter(shared))}.args.stages lacks {lacking} of {family.name}; add them here, or to another shared process"
+        yield mistake(f"{next(iter(shared))}.args.stages", f"lacks {lacking} of {family.name}; add them here, or to another shared process")
     for stage, names in hosts.items():
         if len(names) > 1:
-            yield f"{names[1]}.args: {stage} of {family.name} is in {names[0]} too; leave it out of `stages` in one of them"
+            yield mistake_in(f"{names[1]}.args", f"{stage} of {family.name} is in {names[0]} too; leave it out of `stages` in one of them")

@@ -14,7 +14,7 @@ ONE_OF_EACH = {"num_cpus": 1, "num_gpus": 1}
 
 def faults(bundles, *, strategy="STRICT_PACK", options=ONE_OF_EACH):
     said = {"placement_group_bundles": bundles, "placement_group_strategy": strategy, "ray_actor_options": options}
-    return "; ".join(placement_errors(Deployment.of({"name": "denoiser", **said}, application="ltx2")))
+    return "; ".join(each.message for each in placement_errors(Deployment.of({"name": "denoiser", **said}, application="ltx2")))
 
 
 @pytest.mark.parametrize(
@@ -44,7 +44,10 @@ def test_equal_ranks_on_one_node_and_replicas_that_work_alone_are_accepted(said)
 )
 def test_min_ranks_must_be_a_subgroup_of_a_sampling_stage(stage, ranks, min_ranks, said):
     group = {"placement_group_bundles": [CARD] * ranks, "placement_group_strategy": "STRICT_PACK", "ray_actor_options": ONE_OF_EACH}
-    found = "; ".join(placement_errors(Deployment.of({"name": stage, "user_config": {"min_ranks": min_ranks}, **group}, application="it")))
+    found = "; ".join(
+        each.message
+        for each in placement_errors(Deployment.of({"name": stage, "user_config": {"min_ranks": min_ranks}, **group}, application="it"))
+    )
     assert mentions(found, f"it.{stage}.user_config.min_ranks is {min_ranks} ... {said}") if said else not found
 
 

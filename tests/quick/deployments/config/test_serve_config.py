@@ -238,3 +238,15 @@ def test_a_file_that_is_no_config_is_refused(tmp_path, refusal_of):
     assert "is not a Ray Serve config" in refusal_of("- 1")
     with pytest.raises(ConfigError, match="cannot be read: No such file"):
         check_config(tmp_path / "absent.yaml")
+
+
+@pytest.mark.parametrize("name", ["wan2.2-5b", "my wan"])
+def test_a_mistakes_line_is_found_whatever_its_application_is_called(name, tmp_path):
+    applications = [
+        f"  - name: {each}\n    import_path: deployments.graph:family\n"
+        f"    deployments:\n      - {{name: denoiser, num_replicas: {count}}}\n"
+        for each, count in (("first", "1"), (name, "two"))
+    ]
+    (file := tmp_path / "config.yaml").write_text(f"applications:\n{''.join(applications)}")
+    with pytest.raises(ConfigError, match=f"line 9: {name}.denoiser.num_replicas"):
+        check_config(file)
