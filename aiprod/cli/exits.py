@@ -53,14 +53,6 @@ def first_given_option(options: Mapping[str, object]) -> str | None:
     return next((name for name, value in options.items() if value), None)
 
 
-def report(text: str) -> None:
-    """Print a progress message from library code on stderr. With --quiet, print it only if it is a warning."""
-    if text.startswith("warning: "):
-        warn(text)
-    else:
-        err.say(text)
-
-
 @contextmanager
 def quietly() -> Iterator[None]:
     """Hide progress, hints and download bars while the block runs."""

@@ -66,7 +66,7 @@ class Training:
         set_threads(recipe.threads)
         settings = recipe.model_dump(mode="json")
         with full_disk_errors(self.folder), closing(self.parts(watcher)) as parts:
-            trackers = Trackers(recipe.report_to, name=self.name, settings=settings, folder=self.folder, say=watcher.say)
+            trackers = Trackers(recipe.report_to, name=self.name, settings=settings, folder=self.folder, warn=watcher.warn)
             for part in parts:
                 part.folder.mkdir(parents=True, exist_ok=True)
                 if done := saved_step(part.folder):

@@ -35,7 +35,7 @@ def retry_after_damage(plan_and_train: Callable[[], T], watcher: Watcher) -> T:
             if error.message in seen:
                 raise
             seen.add(error.message)
-            watcher.say(f"warning: {error.message}. The run checks its clips again, and resumes from its last checkpoint")
+            watcher.warn(f"{error.message}. The run checks its clips again, and resumes from its last checkpoint")
         # Free this attempt's GPU memory. Otherwise the next plan would count it as used by another program.
         gc.collect()
         torch.cuda.empty_cache()
@@ -51,6 +51,9 @@ class HangReporter:
     def say(self, text: str) -> None:
         self._watcher.say(text)
 
+    def warn(self, text: str) -> None:
+        self._watcher.warn(text)
+
     @contextmanager
     def counted(self, what: str, total: int) -> Iterator[Callable[[int], None]]:
         count = _ProgressCounter(self._silent_seconds)
@@ -59,8 +62,8 @@ class HangReporter:
         def report() -> None:
             while not ended.wait(self._silent_seconds / 10):
                 if (seconds := count.take_silence()) is not None:
-                    self.say(
-                        f"warning: {what} has stood at {count.done} of {total} for {format_duration(seconds)}. "
+                    self.warn(
+                        f"{what} has stood at {count.done} of {total} for {format_duration(seconds)}. "
                         "If it hangs, end the command "
                         "with Ctrl-C or SIGTERM and repeat it: it resumes from the last checkpoint"
                     )

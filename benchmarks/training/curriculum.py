@@ -66,6 +66,9 @@ class Unwatched:
     def say(self, text: str) -> None:
         pass
 
+    def warn(self, text: str) -> None:
+        pass
+
     @contextmanager
     def counted(self, what: str, total: int) -> Iterator[Callable[[int], None]]:
         yield lambda done: None

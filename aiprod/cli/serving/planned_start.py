@@ -18,6 +18,7 @@ from aiprod.capacity.layouts.report import figures_of, lines_of
 from aiprod.capacity.layouts.variants import costs_of, estimate_work, make_family_for_layout
 from aiprod.capacity.memory.host_memory import ram_for_weights
 from aiprod.capacity.slo import parse_slo
+from aiprod.cli.exits import warn
 from aiprod.cli.serving import generated_config
 from aiprod.cli.serving.rehearsal_process import COSTS, FAILURE, start_rehearsal, typical_requests
 from aiprod.cli.serving.server_setup import ServerError
@@ -92,7 +93,7 @@ def planned_config(
             if request or goal is not None:
                 raise ServerError(f"{problem}; leave {'--request' if request else '--slo'} out to plan by the weights alone")
             if not ended.is_set():  # the end of the block kills the child
-                say(f"warning: {problem}; the layout is planned by the weights alone")
+                warn(f"warning: {problem}; the layout is planned by the weights alone")
             return estimate
 
         def tell_figures() -> None:

@@ -10,7 +10,7 @@ from typing import Annotated, Any
 
 import typer
 
-from aiprod.cli.exits import err, first_given_option, report, warn
+from aiprod.cli.exits import err, first_given_option, warn
 from aiprod.cli.models import named_models
 from aiprod.cli.serving.local_server import START_SECONDS, ServerError, log_hint, running_server
 from aiprod.cli.serving.log_rotation import rotating
@@ -140,9 +140,9 @@ def _families_to_serve(
     return [named_models.family_args(model, name or weights, more)]
 
 
-def _report_lines(text: str) -> None:
+def _say_lines(text: str) -> None:
     for line in text.split("\n"):
-        report(line)
+        err.say(line)
 
 
 def _plan_config(
@@ -160,7 +160,7 @@ def _plan_config(
     with err.status("looking at the GPUs and the weights"):
         from aiprod.cli.serving.planned_start import planned_config
 
-        stack.enter_context(planned_config(models, path, request=request, pools=pools, slo=slo, api_args=api_args, say=_report_lines))
+        stack.enter_context(planned_config(models, path, request=request, pools=pools, slo=slo, api_args=api_args, say=_say_lines))
 
 
 def _remove_if_empty(path: Path) -> None:

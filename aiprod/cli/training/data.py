@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Annotated, Any, TypeVar
 import typer
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
-from aiprod.cli import exits
 from aiprod.cli.encoding_option import Encoding
 from aiprod.cli.exits import FAILED, AsJson, err, print_json, print_result, warn
 from aiprod.cli.groups import group
@@ -59,7 +58,10 @@ class TerminalWatcher:
     counted = staticmethod(counted)
 
     def say(self, text: str) -> None:
-        exits.report(text)
+        err.say(text)
+
+    def warn(self, text: str) -> None:
+        warn(f"warning: {text}")
 
 
 @data.command()

@@ -53,15 +53,15 @@ def load_tracker(kind: TrackerName) -> ModuleType:
 
 
 class Trackers:
-    """Holds the trackers of the run called `name`. Only rank 0 opens them, and `say` prints warnings.
+    """Holds the trackers of the run called `name`. Only rank 0 opens them, and `warn` prints warnings.
 
     Raises InvalidRequestError if a tracker is not installed.
     """
 
     def __init__(
-        self, report_to: Sequence[TrackerName], *, name: str, settings: Mapping[str, Any], folder: Path, say: Callable[[str], None]
+        self, report_to: Sequence[TrackerName], *, name: str, settings: Mapping[str, Any], folder: Path, warn: Callable[[str], None]
     ) -> None:
-        self._say = say
+        self._warn = warn
         self._trackers: list[Tracker] = []
         for kind in report_to if is_rank_zero() else ():
             library = load_tracker(kind)
@@ -79,4 +79,4 @@ class Trackers:
             for tracker in self._trackers:
                 tracker.log(named, step=earlier_steps + step)
 
-        return Observer(lambda text: self._say(f"warning: {part}: {text}" if part else f"warning: {text}"), track)
+        return Observer(lambda text: self._warn(f"{part}: {text}" if part else text), track)

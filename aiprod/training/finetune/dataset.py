@@ -36,6 +36,10 @@ class Watcher(Protocol):
 
     def say(self, text: str) -> None: ...
 
+    def warn(self, text: str) -> None:
+        """Show a warning, also where other messages are hidden."""
+        ...
+
     def counted(self, what: str, total: int) -> AbstractContextManager[Callable[[int], None]]:
         """Show a progress bar inside the block. It yields a function that takes the number of items done."""
         ...

@@ -177,7 +177,7 @@ def plan_run(
         recipe = with_lora_layout(recipe, family, user_fields=user_settings)
     if "num_frames" not in user_settings.get("size", {}) and (shorter := _shortened(recipe, family, clips, workers=workers)):
         allowed = f"{shorter.size.num_frames} frames of each clip, not {recipe.size.num_frames}"
-        watcher.say(f"warning: memory allows {allowed}; smaller ones allow more")
+        watcher.warn(f"memory allows {allowed}; smaller ones allow more")
         recipe = shorter
         clips = check_dataset(shorter, family, watcher, folder=folder)
     recipe = _with_steps(recipe, user_settings, family, clips=sum(clip.bucket is not None for clip in clips))

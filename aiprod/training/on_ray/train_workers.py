@@ -145,6 +145,10 @@ class _EventWriter:
         if self._is_reporting:
             self.write(said=text)
 
+    def warn(self, text: str) -> None:
+        if self._is_reporting:
+            self.write(warning=text)
+
     @contextmanager
     def counted(self, what: str, total: int) -> Iterator[Callable[[int], None]]:
         if self._is_reporting:
@@ -179,6 +183,8 @@ class _EventReader:
         for record in map(json.loads, whole.splitlines()):
             if "said" in record:
                 self._watcher.say(record["said"])
+            elif "warning" in record:
+                self._watcher.warn(record["warning"])
             elif "what" in record:
                 self._bar.close()
                 self._show = self._bar.enter_context(self._watcher.counted(record["what"], record["total"]))

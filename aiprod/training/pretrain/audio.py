@@ -86,7 +86,7 @@ def _audio_until_damage(file: Path, times: Sequence[tuple[float, float]], warn: 
     except InvalidMediaError as error:
         if not file.is_file():
             raise
-        warn(f"warning: {error.problem}; {len(times) - done} of its spans are trained without their audio")
+        warn(f"{error.problem}; {len(times) - done} of its spans are trained without their audio")
         yield from (np.zeros((2, 0), np.float32) for _ in times[done:])
 
 

@@ -216,7 +216,7 @@ class PartObjectives:
         unseen = pick_varied_spans(unseen, HELD_OUT_SPANS)
         if missing := self._audio_store.missing(_own_clips([*trained, *unseen])):
             with self._watcher.counted("reading audio", len(missing)) as watch:
-                self._audio_store.add(missing, watch=watch, warn=self._watcher.say, threads=torch.get_num_threads())
+                self._audio_store.add(missing, watch=watch, warn=self._watcher.warn, threads=torch.get_num_threads())
         wait_for_all()
         trained, unseen = ([span for span in spans if not self._audio_store.is_damaged(span)] for spans in (trained, unseen))
         if not trained:

@@ -310,7 +310,7 @@ def _with_footage(
     if fitted.size != size:
         footage = check_footage(recipe.model_copy(update={"size": fitted.size}), watcher, noted=noted)
     for warning in footage_warnings(footage):
-        watcher.say(f"warning: {warning}")
+        watcher.warn(warning)
     return _with_audio(fitted, footage, is_requested=is_requested), footage
 
 

@@ -129,7 +129,7 @@ def _write_magnitudes(run: ModelRun, watcher: Watcher) -> None:
     except (NumericalError, RuntimeError) as error:  # the model is whole without it
         if not isinstance(error, NumericalError) and not is_out_of_memory(error):
             raise
-        watcher.say(f"warning: acceleration regular will skip no pass: {error}")
+        watcher.warn(f"acceleration regular will skip no pass: {error}")
         tables = []
     write_file(run.progress.model / MAGNITUDES_FILE, format_tables(tables))
 

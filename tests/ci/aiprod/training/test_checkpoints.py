@@ -128,7 +128,7 @@ def test_a_count_that_stands_still_is_reported():
         said = []  # noqa: RUF012
         has_heard = threading.Event()
 
-        def say(self, text):
+        def warn(self, text):
             self.said.append(text)
             self.has_heard.set()
 

@@ -25,6 +25,9 @@ class Killer:
     def say(self, text: str) -> None:
         self.said.append(text)
 
+    def warn(self, text: str) -> None:
+        self.said.append(text)
+
     @contextmanager
     def counted(self, what: str, total: int) -> Iterator[Callable[[int], None]]:
         def watch(done: int) -> None:

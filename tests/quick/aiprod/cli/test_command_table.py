@@ -108,7 +108,7 @@ def test_quiet_keeps_warnings_and_errors_and_ends_with_its_command(typed):
 def test_quiet_keeps_the_warnings_of_training(capsys):
     with quietly():
         TerminalWatcher().say("step 1 of 2")
-        TerminalWatcher().say("warning: 3 clips are cut")
+        TerminalWatcher().warn("3 clips are cut")
     assert capsys.readouterr().err == "warning: 3 clips are cut\n"
 
 

@@ -50,6 +50,9 @@ class Watching:
     def say(self, text):
         self.said.append(text)
 
+    def warn(self, text):
+        self.said.append(text)
+
     @contextmanager
     def counted(self, what, total):
         def watch(done):

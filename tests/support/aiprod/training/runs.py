@@ -27,6 +27,9 @@ class Quiet:
     def say(self, text: str) -> None:
         pass
 
+    def warn(self, text: str) -> None:
+        pass
+
     @contextmanager
     def counted(self, what: str, total: int) -> Iterator[Callable[[int], None]]:
         def watch(done: int) -> None:
