@@ -3,7 +3,7 @@
 A stage sends a `Report` to the dispatcher when it has finished a step. The report says what the step has stored.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import asdict
 from typing import Any
 
@@ -20,7 +20,7 @@ def record_reports(reports: Iterable[Report], storage: Storage) -> None:
     for report in reports:
         job = report.job
         if report.kept_bytes:
-            receipt: Mapping[str, Any] = report.receipt or {}
+            receipt = dict(report.receipt or {})
             # A language model's text and warning go into the index, so that a cache hit has them without reading the file.
             texts = {name: receipt[name] for name in ("text", "warning") if receipt.get(name)}
             results[_key_of(report)] = CachedResult(job.location, report.kept_bytes, texts)

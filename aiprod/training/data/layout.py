@@ -62,8 +62,8 @@ def find_excluded_files(files: Iterable[Path], root: Path) -> dict[Path, str]:
     reasons = dict[Path, str]()
     for file, parts in parts_by_file.items():
         # kohya keeps regularization images as reg/10_woman/a.png, beside the folder of the subject's images.
-        is_in_repeat_folder = len(parts) > 2 and REPEAT_FOLDER.fullmatch(parts[1])
-        if REGULARIZATION_FOLDER.fullmatch(parts[0]) and is_in_repeat_folder and len(top_folders) > 1:
+        is_regularization = len(parts) > 2 and REGULARIZATION_FOLDER.fullmatch(parts[0]) and REPEAT_FOLDER.fullmatch(parts[1])
+        if is_regularization and len(top_folders) > 1:
             reasons[file] = REGULARIZATION_REASON
         elif any(part in OTHER_SPLITS and parts[:depth] in parents_of_train for depth, part in enumerate(parts)):
             reasons[file] = HELD_OUT_REASON

@@ -117,7 +117,7 @@ class _Writer:
                 return phrase
         return _Phrase("", ()) if word.optional else None
 
-    def _sequence(self, nodes: "tuple[str | Ref | Template, ...]", form: str, suffix: str) -> _Phrase | None:
+    def _sequence(self, nodes: "tuple[str | Placeholder | Template, ...]", form: str, suffix: str) -> _Phrase | None:
         text = ""
         slots = ()
         for node in nodes:

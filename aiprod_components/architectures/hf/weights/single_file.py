@@ -87,7 +87,7 @@ def _nest_language_model(tensors: dict[str, T], used_submodule: str | None) -> d
     own = [key for key in tensors if key.startswith(LANGUAGE_MODEL_PREFIXES)]
     if used_submodule is None or not own:
         return tensors
-    return {f"model.{used}.{key.removeprefix('model.')}": tensors[key] for key in own}
+    return {f"model.{used_submodule}.{key.removeprefix('model.')}": tensors[key] for key in own}
 
 
 def load_gguf(file: Path, part: Path, kind: tuple[str, str], *, dtype: torch.dtype, extension: Extension | None = None) -> nn.Module:
