@@ -11,7 +11,7 @@ import pytest
 import torch
 from safetensors.torch import load_file, save_file
 
-from aiprod.training.data.cache import Cache, Example, default_cache
+from aiprod.training.data.cache import Cache, Example, default_cache, read_latents
 from aiprod.training.finetune.flow import FlowLoss
 from aiprod.training.finetune.planner import Run, plan_run
 from aiprod.training.finetune.run import train_run
@@ -54,7 +54,7 @@ def plan(folder_of: FolderOf, tmp_path_factory: pytest.TempPathFactory) -> Itera
 
 @pytest.fixture(scope="module")
 def cached(plan: Planner, tmp_path_factory: pytest.TempPathFactory) -> Cached:
-    run = plan(tmp_path_factory.mktemp("run"), preservation={"share": 0}, given={"first_frame": 0.5})
+    run = plan(tmp_path_factory.mktemp("run"), preservation={"share": 0}, given={"first_frame": 0.5}, long_clips="beginning")
     cache = Cache(default_cache(), run.family, device=CPU)
     examples = cache.encode_clips(run.used, watch=lambda done: None)
     return run, examples, cache.encode_texts(["", examples[0].caption], watch=lambda done: None)
@@ -168,3 +168,12 @@ def test_two_ranks_train_loud_and_muted_clips_as_one_process_does(sharded: bool,
     train_run(alone, watcher=Quiet())
     train_together(together, meeting=tmp_path / "meeting")
     assert losses(together.folder) == pytest.approx(losses(alone.folder), rel=1e-4)
+
+
+def test_each_span_of_a_longer_clip_is_trained_with_its_own_audio(plan: Planner, tmp_path: Path) -> None:
+    write(tmp_path / "longer/a.mp4", moving(22), samples=tone(0, 0.2))  # 33 frames at the trained rate
+    run = plan(tmp_path / "run", clips=str(tmp_path / "longer"))
+    first, second = Cache(default_cache(), run.family, device=CPU).encode_clips(run.used, watch=lambda done: None)
+    assert first.audio is not None and second.audio is not None
+    assert not torch.equal(read_latents(first.audio, name="a"), read_latents(second.audio, name="a"))
+    assert train_run(run, watcher=Quiet()).is_file()
