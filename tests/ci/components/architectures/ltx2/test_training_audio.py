@@ -152,7 +152,7 @@ def test_a_run_whose_recipe_does_not_name_audio_goes_on_without_it(plan: Planner
     [
         ({"clips": "clips/quiet", "sound": True}, "no clip has audio to train"),
         ({"clips": "clips/quiet", "layers": "both"}, "no clip has audio to train"),
-        ({"clips": "clips/quiet", "layers": "sound"}, "muted.mp4 has no sound"),
+        ({"clips": "clips/quiet", "layers": "sound"}, "muted.mp4 has no audio"),
         ({"sound": False, "layers": "both"}, "learn nothing with sound=false; choose layers=video"),
     ],
 )
