@@ -104,7 +104,7 @@ def _select_sums(query: UsageQuery) -> Select[*tuple[Any, ...]]:
     job = ended_jobs.c
     step = ended_steps.c
     days = (int(query.since // DAY), int(query.until // DAY))  # for the indexes
-    once = func.coalesce(step.stage_id, 0) == 0  # the join repeats a job for each of its steps
+    once = func.coalesce(step.place, 0) == 0  # the join repeats a job for each of its steps
     return (
         select(
             *(GROUPS[name].label(name) for name in query.group_by),
