@@ -18,14 +18,13 @@ from python_calamine import CalamineError, CalamineSheet, CalamineWorkbook, Shee
 # Exit codes. With UNREADABLE, the output says what is wrong with the file.
 UNREADABLE = 3  # the file is not a readable workbook
 TOO_LARGE = 4  # it exceeds the memory limit
-FORMULA_ERROR = 5  # a cell has an error that calamine does not know; the output has the cell and the error
+FORMULA_ERROR = 5  # a cell has a formula's error; the output has the cell and the error
 # Matches the XML of a cell with a formula but no computed value, as openpyxl and pandas save it.
 # Cells of type "str" are excluded: Excel saves that type for a formula whose computed value is empty.
 FORMULA_WITHOUT_VALUE = re.compile(rb'<c (?![^>]*t="str")[^>]*><f\b[^>]*>[^<]*</f>(<v ?/>|<v></v>|</c>)')
-# Matches the XML of a cell with an error of Excel's newer formulas, and captures the cell's name and the error.
-NEWER_ERROR = re.compile(
-    rb'<c r="(\w+)"[^>]*t="e"[^>]*>(?:<f\b[^>]*>(?:[^<]*</f>)?)?<v>(#(?!DIV/0!|N/A|NAME\?|NULL!|NUM!|REF!|VALUE!)[^<]{1,30})</v>'
-)
+# Matches the XML of a cell with a formula's error, which calamine would read as empty, and captures the cell's name and the error.
+# #N/A is excluded: it stands for a missing value.
+CELL_WITH_ERROR = re.compile(rb'<c r="(\w+)"[^>]*t="e"[^>]*>(?:<f\b[^>]*>(?:[^<]*</f>)?)?<v>(#(?!N/A)[^<]{1,30})</v>')
 CHUNK_BYTES = 1 << 20  # how much of a sheet's XML is read at a time
 MAX_EXACT_INTEGER = 2**53 - 1  # above it, several integers share one float
 
@@ -35,6 +34,10 @@ def main(path: str, memory_bytes: str) -> int:
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     with suppress(ValueError, OSError):  # a lower limit is already set, or macOS refuses the limit
         resource.setrlimit(resource.RLIMIT_AS, (int(memory_bytes), int(memory_bytes)))
+    with suppress(OSError, BadZipFile, zlib.error):  # calamine reports a damaged file
+        if found := _search_sheets(path, CELL_WITH_ERROR):
+            json.dump([part.decode(errors="replace") for part in found.groups()], sys.stdout)
+            return FORMULA_ERROR
     try:
         # Detect the format from the content, not the name: some programs save .xlsx as .xls.
         with Path(path).open("rb") as file, CalamineWorkbook.from_filelike(file) as book:
@@ -43,10 +46,6 @@ def main(path: str, memory_bytes: str) -> int:
             sheets = {name: _filled_rows(book.get_sheet_by_name(name)) for name in visible}
         sys.stdout.write(json.dumps([sheets, _search_sheets(path, FORMULA_WITHOUT_VALUE) is not None]))
     except (CalamineError, OSError, BadZipFile) as error:
-        with suppress(OSError, BadZipFile, zlib.error):
-            if found := _search_sheets(path, NEWER_ERROR):
-                json.dump([part.decode(errors="replace") for part in found.groups()], sys.stdout)
-                return FORMULA_ERROR
         json.dump(str(error), sys.stdout)
         return UNREADABLE
     except BaseException as error:

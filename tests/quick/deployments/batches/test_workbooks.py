@@ -209,7 +209,7 @@ def test_excels_shared_texts_formulas_and_times_are_read(tmp_path):
     files = {
         "xl/sharedStrings.xml": "<sst><si><r><t>a red</t></r><r><t>_x000D_ball</t></r><rPh><t>akai</t></rPh></si></sst>",
         "xl/styles.xml": f"<styleSheet><numFmts>{formats}</numFmts><cellXfs>{styles}</cellXfs></styleSheet>",
-        "xl/worksheets/A.xml": f"<worksheet><sheetData><row>{''.join(cells)}<c t='e'><v>#REF!</v></c></row></sheetData></worksheet>",
+        "xl/worksheets/A.xml": f"<worksheet><sheetData><row>{''.join(cells)}<c t='e'><v>#N/A</v></c></row></sheetData></worksheet>",
     }
     assert read_workbook(write_xlsx(tmp_path / "a.xlsx", {"A": {}}, files), pytest.fail) == {"A": [(1, dict(enumerate(cells.values(), 1)))]}
 
@@ -234,8 +234,8 @@ def test_a_prompt_that_may_be_a_comment_fails_its_row(tmp_path):
     assert "comment" in row.error
 
 
-@pytest.mark.parametrize("error", ["#SPILL!", "#CALC!"])
-def test_a_formulas_error_that_stops_the_reader_is_named_with_its_cell(error, tmp_path):
+@pytest.mark.parametrize("error", ["#SPILL!", "#CALC!", "#REF!", "#VALUE!", "#DIV/0!"])
+def test_a_formulas_error_is_refused_and_named_with_its_cell(error, tmp_path):
     sheet = f'<worksheet><sheetData><row r="7"><c r="B7" t="e"><f>A1:A2</f><v>{error}</v></c></row></sheetData></worksheet>'
     with pytest.raises(InvalidRequestError, match=f"cell B7 has the formula error {error}; correct or clear"):
         rows_of(write_xlsx(tmp_path / "a.xlsx", {"Shots": SHOTS}, {"xl/worksheets/Shots.xml": sheet}))
