@@ -11,6 +11,7 @@ from typing import Any
 
 from sqlalchemy import bindparam, func, literal_column, select
 
+from deployments.jobs.batches import DEFERRED
 from deployments.jobs.db.clock import Clock
 from deployments.jobs.db.database import Database
 from deployments.jobs.records import COMPLETED, Job, StepReceipt
@@ -24,8 +25,8 @@ _started = select(jobs.c.family, jobs.c.work, jobs.c.stages, jobs.c.progress, jo
 _new = select(jobs.c.family, jobs.c.work, func.count(), jobs.c.deadline).where(is_queued, _is_new, _has_work, ~is_paused)
 NEW = _new.group_by(jobs.c.family, jobs.c.work, jobs.c.deadline)
 # For each deadline of a running batch: the lines that have no job yet, and the seconds that remain.
-# Such lines are either not read from the file yet, or deferred for a later try, which `place` 0 marks.
-_deferred = select(func.count()).where(batch_lines.c.batch == batches.c.id, batch_lines.c.place == 0).scalar_subquery()
+# Such lines are either not read from the file yet, or deferred for a later try.
+_deferred = select(func.count()).where(batch_lines.c.batch == batches.c.id, batch_lines.c.place == DEFERRED).scalar_subquery()
 UNREAD = (
     select(batches.c.deadline, func.sum(batches.c.total - batches.c.taken + _deferred), batches.c.deadline - Clock())
     .where(is_unfinished_batch, batches.c.outcome.is_(None), ~is_paused)

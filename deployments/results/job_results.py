@@ -23,7 +23,7 @@ DRAFT_CHANGED_WARNING = (
 )
 BEGINNING_CHANGED_WARNING = (
     "this video does not go on from the frames of video {}, and its beginning may look different: the model, a LoRA or the server has "
-    "changed since, or that video's latents have left the step cache. It was made from that video's request"
+    "changed since, or that video's latents have left the result cache. It was made from that video's request"
 )
 STREAM_BROKEN_WARNING = (
     "the stream of this video was broken off, because its beginning had to be made anew: the model, a LoRA or the server has changed "

@@ -19,7 +19,7 @@ from deployments.jobs.batches import BatchStore
 from deployments.jobs.db.database import Database, find_database, find_or_create_database, open_database
 from deployments.jobs.files import FileStore
 from deployments.jobs.gauges import GaugeReader
-from deployments.jobs.keys import KeyStore, webhook_secret
+from deployments.jobs.keys import PEPPER_BYTES, KeyStore, webhook_secret
 from deployments.jobs.leftovers import Leftovers
 from deployments.jobs.live import LiveJobs
 from deployments.jobs.outbox import Outbox
@@ -30,7 +30,6 @@ from deployments.storage.buckets import SHORT_TIMEOUTS
 from deployments.storage.data_folder import LOCK_FILE, translate_folder_errors
 from deployments.storage.pairing import Pairing
 
-PEPPER_BYTES = 32  # the length of the pepper, the server's secret, with which API keys are hashed
 OWN_NAMES = ("artifacts", "loras", "pepper", LOCK_FILE)  # what we put into a data folder, beside the database
 DEFAULT_FOLDER_MODE = 0o755  # a folder's default permissions; any others were set on purpose
 
