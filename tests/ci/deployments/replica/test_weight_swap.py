@@ -173,7 +173,7 @@ def test_the_same_weights_are_not_loaded_again(replica, other):
 class Cramped(SwappableStage):
     """A device without room for two."""
 
-    def _fits_twice(self):
+    def _has_memory_for_both(self):
         return False
 
 

@@ -27,7 +27,7 @@ SIZES = Sizes(SIDES, SIDES, 1920 * 1088)
 
 def size_for(**fields):
     shape, _ = split_shape(Body(fields))
-    return shape.size_among(SIZES, usual=(1280, 720))
+    return shape.nearest_size(SIZES, default=(1280, 720))
 
 
 @pytest.mark.parametrize(
