@@ -28,7 +28,7 @@ class Tenant:
 TENANT_COLUMNS = [tenants.c[name] for name in Tenant.__dataclass_fields__]
 # Insert or replace a tenant's settings.
 PUT = Upsert(tenants, lambda new: {column.name: new[column.name] for column in TENANT_COLUMNS})
-# The tenant's next creation time: now, but at least one MIN_GAP_SECONDS after its previous one.
+# The tenant's next creation time: now, but at least MIN_GAP_SECONDS after its previous one.
 NEXT_TIME = {"last_created_at": later_of(tenants.c.last_created_at + MIN_GAP_SECONDS, Clock())}
 # Lock the tenant's row by writing that time into it. The row is created if it is missing.
 LOCK = Upsert(tenants, lambda new: NEXT_TIME, returning=(tenants.c.last_created_at,), last_created_at=Clock())

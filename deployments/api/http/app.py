@@ -82,7 +82,7 @@ def make_app(service: VideoService, reader: RequestReader, cluster: ClusterStatu
     for page in (playground, explorer):
         page.mount(app, video_origins=service.content_origins)
     app.router.redirect_slashes = False
-    # Each middleware wraps those added before it. So OtherSites adds its CORS headers to errors and redirects too.
+    # Each middleware wraps those added before it. So CrossOriginAccess adds its CORS headers to errors and redirects too.
     app.add_middleware(SlashRedirects)
     app.add_middleware(CrossOriginAccess, origins=cluster.allowed_origins)
     app.add_middleware(PathPrefix, public_url=cluster.public_url)

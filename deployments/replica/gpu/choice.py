@@ -30,7 +30,7 @@ GPUS = "AIPROD_CARDS"  # the deployment's GPUs, such as 0,1,2: positions among t
 VAE_MEMORY = "AIPROD_VAE_ROOM_GB"  # the GPU memory in GB that a VAE may use for its tiles
 KEEP_VISIBLE = "RAY_EXPERIMENTAL_NOSET_CUDA_VISIBLE_DEVICES"  # without it, Ray hides all GPUs but its own choice
 
-# A replaced replica keeps its GPU while it finishes its calls, for up to its stage's `drain` seconds.
+# A replaced replica keeps its GPU while it finishes its calls, for up to its stage's `drain_seconds`.
 GPU_WAIT_SECONDS = 2 * max(stage.drain_seconds for stage in STAGES.values())  # seconds to wait for a replaced replica to free its GPU
 
 
