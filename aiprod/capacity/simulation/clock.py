@@ -77,7 +77,7 @@ class GPUClock:
     def __init__(self, base: Clock, gpus: Sequence[GPU], *, speed: float) -> None:
         self._base = base
         self._gpus = gpus
-        self._speed = speed
+        self._full_speed = speed  # while it has its GPUs to itself
         self._speed = speed
         self._reading = 0.0
         self._since = 0.0
@@ -104,7 +104,7 @@ class GPUClock:
                 clock._set_pace(now)
 
     def _set_pace(self, now: float) -> None:
-        pace = self._speed / max(map(len, self._gpus))
+        pace = self._full_speed / max(map(len, self._gpus))
         if pace != self._speed:
             self._reading = self.read(now)
             self._since = now
