@@ -184,17 +184,17 @@ def _number_gpus(steady_state: SteadyState, supplies: Sequence[GPUSupply]) -> It
         next_gpu[assignment.supply.pool.name] += count
         return range(first, first + count)
 
-    group_limit: dict[str, range] = {}
+    gpus_by_pool: dict[str, range] = {}
     free: dict[tuple[str, tuple[int, ...]], Iterator[int]] = {}
     for assignment in steady_state.assignments:
         if not assignment.positions:
             yield assignment, list(take(assignment, assignment.count))
             continue
-        if assignment.pool not in group_limit:
-            group_limit[assignment.pool] = take(
+        if assignment.pool not in gpus_by_pool:
+            gpus_by_pool[assignment.pool] = take(
                 assignment, sum(each.count for each in steady_state.assignments if each.pool == assignment.pool)
             )
-        firsts = group_limit[assignment.pool][:: _ranks_in(assignment)]
+        firsts = gpus_by_pool[assignment.pool][:: _ranks_in(assignment)]
         gpus = free.setdefault(
             (assignment.pool, assignment.positions), iter([first + each for each in assignment.positions for first in firsts])
         )

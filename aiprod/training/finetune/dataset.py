@@ -26,7 +26,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.files.config_files import read_yaml
 from aiprod_components.values import VideoShape
 
-MAX_SHOWN_WARNINGS = 5  # max number of clips whose warnings are printed; `aiprod data check` shows all
+MAX_SHOWN_NOTES = 5  # max number of clips whose notes are printed; `aiprod data check` shows all
 
 ClipRecord = dict[str, Any]  # one line of the run's data.jsonl, which describes a clip
 
@@ -85,10 +85,10 @@ def check_dataset(recipe: TuningRecipe, family: Family, watcher: Watcher, *, fol
     if all(clip.bucket is None for clip in clips):
         raise InvalidRequestError(f"{recipe.data}: no clip can be used; {clips[0].row.name} {clips[0].reason}", field="data")
     noted = [clip.row for clip in clips if clip.bucket is not None and clip.row.notes]
-    for row in noted[:MAX_SHOWN_WARNINGS]:
+    for row in noted[:MAX_SHOWN_NOTES]:
         watcher.say(f"{row.name}: {'; '.join(row.notes)}")
-    if len(noted) > MAX_SHOWN_WARNINGS:
-        watcher.say(f"{len(noted) - MAX_SHOWN_WARNINGS} more captions have notes; `aiprod data check` shows them")
+    if len(noted) > MAX_SHOWN_NOTES:
+        watcher.say(f"{len(noted) - MAX_SHOWN_NOTES} more captions have notes; `aiprod data check` shows them")
     return clips
 
 

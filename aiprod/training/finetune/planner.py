@@ -50,7 +50,7 @@ from aiprod_components.media.films import read_film
 from aiprod_components.pipelines import REQUIRED_MEDIA, default_pipeline, pipelines_of
 from aiprod_components.values import VideoShape
 
-PIPELINES_NEEDING_MEDIA = {*REQUIRED_MEDIA, "text_to_audio"}  # pipelines that cannot make a sample video from a prompt alone
+NON_SAMPLE_PIPELINES = {*REQUIRED_MEDIA, "text_to_audio"}  # pipelines that cannot make a sample video from a prompt alone
 CHECKPOINTS = "checkpoints"  # subfolder with the results of earlier steps
 DEFAULT_SAMPLE_ROUNDS = 4  # how often a run makes samples by default, not counting those before its first step
 PRESERVATION_FRACTION = 0.2  # with a trigger word: the default fraction of clips that are used for prior preservation
@@ -321,11 +321,11 @@ def _check_options(recipe: TuningRecipe, family: Family) -> None:
         raise InvalidRequestError("trained_as is for --full, since a LoRA is always trained in float32; leave it out", field="trained_as")
     if recipe.kind != "full" and not recipe.layers:
         raise InvalidRequestError(f"layers is empty; choose from {', '.join(hooks.layers)}", field="layers")
-    if recipe.samples.pipeline in PIPELINES_NEEDING_MEDIA:
+    if recipe.samples.pipeline in NON_SAMPLE_PIPELINES:
         message = f"samples.pipeline {recipe.samples.pipeline} makes no video from a caption; leave it out"
         raise InvalidRequestError(message, field="samples.pipeline")
     if "pipeline" in recipe.samples.model_fields_set and recipe.samples.pipeline not in (known := pipelines_of(family)):
-        usable = ", ".join(name for name in known if name not in PIPELINES_NEEDING_MEDIA)
+        usable = ", ".join(name for name in known if name not in NON_SAMPLE_PIPELINES)
         message = f"samples.pipeline {recipe.samples.pipeline!r} is none of {family.name}; there are {usable}"
         raise InvalidRequestError(message, field="samples.pipeline")
     if trains_audio(family) and not recipe.sound and AUDIO_LAYERS & set(recipe.layers):
