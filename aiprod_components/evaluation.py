@@ -49,7 +49,7 @@ class Distances:
     """The distances between two folders; 0 means equal. FVD, LPIPS and DINOv2's distances are None without their weights.
 
     `pairs` is the number of pairs of videos. `frechet` and `paired` are measured on the VAE's latents, and `reward_*`
-    on the reward model's features. `looks_like_training_data` says whether all videos resemble the procedural videos on which the
+    on the reward model's features. `shows_world` says whether all videos resemble the procedural videos on which the
     miniature model's networks were trained.
     """
 

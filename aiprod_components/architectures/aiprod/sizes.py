@@ -36,7 +36,7 @@ from aiprod_components.values import LatentGrid, VideoShape
 
 AUDIO_NETWORKS = ("audio_vae", "sound_stream", "vocoder")  # the audio networks; a model that lacks any of them makes silent videos
 
-MAX_DECODED_BYTES = 64 * 2**20  # max decoded chunks that a long video keeps for reuse; they all end up in the decoder's RAM
+MAX_DECODED_BYTES = 64 * 2**20  # max size of the decoded chunks that a long video reuses; all end up in the decoder's RAM
 # Each network's config class, and its full-size config for random weights. Networks without one need trained weights.
 COMPONENTS = {
     "text_encoder": Component(TextEncoderConfig, TEXT_ENCODER),

@@ -97,5 +97,5 @@ def _exchange(group: dist.ProcessGroup, parts: Tensor, *, sent: list[int], recei
 def check_heads(heads: int, *, ranks: int) -> None:
     """Raise ConfigError when attention heads cannot be divided among so many ranks."""
     if heads % ranks:
-        possible = [str(per_rank) for per_rank in range(1, heads + 1) if heads % per_rank == 0]
+        possible = [str(count) for count in range(1, heads + 1) if heads % count == 0]
         raise ConfigError(f"{heads} attention heads cannot be shared by {ranks} ranks; take {', '.join(possible)}")

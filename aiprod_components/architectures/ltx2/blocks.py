@@ -68,7 +68,7 @@ class JointBlock(FusedBlock):
     def _attend_alone(
         self, prefix: str, kwargs: Arguments, modulation: Modulation, rotation: Rotation, prompt_time: Tensor | None
     ) -> Residual:
-        """Let one stream, video or audio, attend to itself and to the prompt, modulated `modulation` these shifts, scales and gates.
+        """Let one stream, video or audio, attend to itself and to the prompt, with the shifts, scales and gates of `modulation`.
 
         The names of the stream's layers and arguments begin with `prefix`.
         """

@@ -61,6 +61,7 @@ OFFLOADED_GPU_FRACTION = 0.065  # fraction of an offloaded transformer on the GP
 
 USED_SUBMODULE = "language_model"  # the only submodule of the text encoder that is used; the others read images and audio
 
+DISTILLED_VARIANT = "distilled"  # the value of the option `variant` for the few-step model
 DISTILLED_LORA_NAME = "distilled"  # the name of the LoRA that makes a guided transformer refine in a few steps
 UPSAMPLER_FOLDER = "latent_upsampler"  # the folder of the spatial upsampler
 DEFAULT_VERSION = "2.3"  # assumed for a folder that is not on this machine, unless its name says otherwise
@@ -285,12 +286,12 @@ def guess_family(hint: str, options: Mapping[str, Any]) -> Family:
     """Describe the version and the variant that a text names, such as the name of a folder."""
     named = re.search("|".join(map(re.escape, VERSIONS)), hint)
     return ltx2_without_weights(
-        named[0] if named else DEFAULT_VERSION, options.get("variant") or VARIANTS[DISTILLED_LORA_NAME in hint.lower()]
+        named[0] if named else DEFAULT_VERSION, options.get("variant") or VARIANTS[DISTILLED_VARIANT in hint.lower()]
     )
 
 
 def _describe(folder: Path, version: Version, variant: str, *, blocks: int, options: LTX2Options) -> LTX2Family:
-    guidance = _guidance(version, blocks=blocks, is_distilled=variant == DISTILLED_LORA_NAME)
+    guidance = _guidance(version, blocks=blocks, is_distilled=variant == DISTILLED_VARIANT)
     return LTX2Family(
         name="ltx2",
         title=f"LTX-2 {version.name}, {variant}, {options.precision}",
@@ -316,7 +317,7 @@ def _describe(folder: Path, version: Version, variant: str, *, blocks: int, opti
         frame_rates=(24.0, 25.0, 30.0, 60.0),
         refined=VideoShape(num_frames=121, height=1024, width=1536, frame_rate=24.0),
         weights=folder,
-        is_distilled=variant == DISTILLED_LORA_NAME,
+        is_distilled=variant == DISTILLED_VARIANT,
         version=version,
         options=replace(options, variant=None),  # `is_distilled` says it, whether the args or the folder did
     )

@@ -144,8 +144,8 @@ def _convert(recipes: list[_Recipe], key: Callable[[], str]) -> dict[str, Tensor
         return _tensors_in(entry, outlines)
     # Allocated first: between temporary tensors, they would keep the heap from shrinking.
     weights = {name: torch.empty(each.shape, dtype=each.dtype) for name, each in outlines.items()}
-    for weight, tensors in zip(weights.values(), make(), strict=True):
-        weight.copy_(tensors)
+    for weight, converted in zip(weights.values(), make(), strict=True):
+        weight.copy_(converted)
     return weights
 
 
