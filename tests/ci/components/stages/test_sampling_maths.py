@@ -153,7 +153,7 @@ def test_a_refiner_starts_from_its_draft_and_a_part_of_a_weak_pin_at_their_level
     draft, given = (10 * noise(1, 8, 9, 6, 6, seed=seed) for seed in (0, 1))
     pin = Pin(Latents(given), frame=5, strength=0.75, part=(4, 6))
     states_of(Refine(PROMPT, Latents(draft.clone()), VIDEO, replace(PLAIN, sigmas=(0.4, 0.0)), (pin,)), stages["aiprod"])
-    x, levels = asked[0].pictures
+    x, levels = asked[0].video_input
     draft[:, :, 2:4] = given[:, :, 4:6]
     assert levels[0, 0, :, 0, 0].tolist() == pytest.approx([0.4] * 2 + [0.1] * 2 + [0.4] * 5)
     assert is_standard_normal(implied_noise(x, levels, draft))
