@@ -401,7 +401,7 @@ def test_a_video_costs_more_with_every_frame_step_and_pixel_and_as_much_with_eac
         ({**NEEDED["ic_lora"], "control": "distilled"}, "control", "there is canny"),
         ({**NEEDED["ic_lora"], "control_scale": 9}, "control_scale", "less than or equal to 2"),
         ({**NEEDED["ic_lora"], "loras": [{"name": "canny"}]}, "loras", "with a reference_video instead"),
-        (NEEDED["audio_to_video"], "pipeline", "sound ... miniature has none"),
+        (NEEDED["audio_to_video"], "pipeline", "audio ... miniature has none"),
         ({"pipeline": "audio_to_video"}, "sound", "required"),
         ({"sound": {"sound": b"bytes"}}, "sound.sound", "wav, mp3, aac"),
         ({**NEEDED["retake"], "to_seconds": 2.5}, "to_seconds", "at most 2.062 ... got 2.5"),

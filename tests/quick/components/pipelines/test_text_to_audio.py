@@ -67,7 +67,7 @@ def test_an_audio_is_made_anew_with_other_words_and_is_not_carried_on():
 
 
 def test_a_family_without_audio_says_so_and_a_container_of_audio_names_its_pipeline():
-    with pytest.raises(InvalidRequestError, match=r"sound.*miniature has none"):
+    with pytest.raises(InvalidRequestError, match=r"audio.*miniature has none"):
         plan_of(SILENT, pipeline="text_to_audio")
     with pytest.raises(InvalidRequestError, match=r"wav.*pipeline text_to_audio"):
         plan_of(SOUNDING, output_format="wav")

@@ -55,7 +55,7 @@ def test_an_audio_comes_as_a_file_or_in_the_body_and_makes_a_video_as_long() -> 
     assert (by_form.request.pipeline, by_form.request.num_frames) == ("audio_to_video", 33)
     with pytest.raises(InvalidRequestError, match=r"not an audio file.*wav"):
         READER.read(parse_form([("prompt", "a ball"), ("sound", b"la la la")]))
-    with pytest.raises(InvalidRequestError, match=r"sound.*silent has none") as caught:
+    with pytest.raises(InvalidRequestError, match=r"audio.*silent has none") as caught:
         RequestReader({"silent": SILENT}).read(parse_form([("prompt", "a ball"), ("sound", data)]))
     assert caught.value.field == "pipeline"
 
