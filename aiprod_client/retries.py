@@ -1,4 +1,4 @@
-"""Decide whether and when a failed request is retried, and track the deadline of a whole video."""
+"""Decide whether and when a failed request is retried, and track the deadline by which a video must be finished."""
 
 import math
 import random

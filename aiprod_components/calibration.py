@@ -1,8 +1,8 @@
 """Calibrate step skipping (MagCache) for a model.
 
 Videos are sampled without skipping, and each forward pass records its residual: what the transformer's blocks add to
-the tokens. The ratios of these magnitudes from step to step form the table by which later requests choose the passes to
-skip.
+the tokens. For each sampler step, the residual's magnitude is divided by its magnitude in the step before.
+The result is a table of these ratios. Later requests use the table to choose which passes to skip.
 """
 
 import gc
@@ -30,7 +30,10 @@ DIGITS = 5  # decimals of a stored ratio, as in the tables of MagCache's authors
 
 
 class StateWithResiduals(Protocol):
-    """A denoiser's state between two sampler steps. `remembered` holds the latest residual of each kind of forward pass."""
+    """A denoiser's state between two sampler steps.
+
+    `remembered` holds the latest residual of each kind of forward pass, such as "conditional" and "unconditional".
+    """
 
     @property
     def remembered(self) -> Mapping[Pass, Tensor]: ...
@@ -41,6 +44,7 @@ def calibrated_step(plan: Plan, family: Family) -> Step:
 
     Raises InvalidRequestError if the plan cannot be calibrated.
     """
+    # `step.other` is set where another model runs the step, such as an image model that makes the first frame.
     foreign_stage = next((step.stage_id for step in plan.steps if step.other is not None), None)
     if foreign_stage:
         raise InvalidRequestError(f"{foreign_stage} is another model's stage; leave first_frame_model out", field="first_frame_model")
@@ -51,7 +55,7 @@ def calibrated_step(plan: Plan, family: Family) -> Step:
     call = cast(Denoise | Sample, step.call)
     if error := skipping_error(call, family):
         raise InvalidRequestError(f"no table would be used: {error}; calibrate without that")
-    guided = guided_steps(call, family)
+    guided = guided_steps(call, family)  # for each sampler step, whether it uses classifier-free guidance
     if len(guided) < 2:
         raise InvalidRequestError("num_inference_steps must be 2 or more for a table, got 1", field="num_inference_steps")
     if any(guided) and not all(guided):

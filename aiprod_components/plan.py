@@ -47,12 +47,15 @@ class Call(Generic[T]):
     token_cost: ClassVar[float] = 1.0
 
     def work(self, grid: LatentGrid) -> Work:
-        """Estimate the cost."""
+        """Estimate the call's cost. `grid` says how many tokens a video of a given size has."""
         raise NotImplementedError
 
     @property
     def left_out(self) -> str | None:
-        """A description, for plans and receipts, of the work that the request's `acceleration` option saves, or None."""
+        """The work that this call skips because of the request's `acceleration` option, or None.
+
+        It is text for printed plans and receipts, such as "12 of 60 passes".
+        """
         return None
 
 

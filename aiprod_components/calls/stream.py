@@ -1,4 +1,7 @@
-"""Define the call that encodes one chunk of a long video for playback, before the whole video is finished."""
+"""Define the call that makes one part of a video's stream, so that playback can start before the video is finished.
+
+A long video is generated in chunks. Each chunk becomes one "part": a short piece of mp4.
+"""
 
 from dataclasses import dataclass, replace
 from typing import ClassVar
@@ -27,10 +30,13 @@ class StreamPart:
 
 @dataclass(frozen=True)
 class EncodePart(Call[StreamPart]):
-    """Encode the frames of one `chunk`, without the first `repeated` ones, which overlap the previous chunk.
+    """Encode one chunk's frames as a part of the stream. The chunk is decoded first, unless an earlier step did that.
 
-    `number` is the part's index. `start` is the index of its first frame in the whole video. `audio_start` is the
-    time in the whole video, in seconds, at which the chunk's audio begins.
+    - `number`: the part's index.
+    - `chunk`: the call that describes how to decode the chunk.
+    - `start`: the index of the part's first frame in the whole video.
+    - `repeated`: how many of the chunk's first frames overlap the previous chunk. They are left out.
+    - `audio_start`: the time in the whole video, in seconds, at which the chunk's audio begins.
     """
 
     stage: ClassVar[str] = "vae_decoder"
@@ -43,7 +49,8 @@ class EncodePart(Call[StreamPart]):
     is_last: bool
 
     def work(self, grid: LatentGrid) -> Work:
-        encoding = Work(0, 0, self.chunk.video.pixels // PIXELS_PER_MP4_BYTE)
+        mp4_bytes = self.chunk.video.pixels // PIXELS_PER_MP4_BYTE
+        encoding = Work(0, 0, mp4_bytes)  # encoding takes no network calls and no tokens
         # A chunk that is decoded already needs no pass through the VAE.
         return encoding if self.chunk.decoded else replace(encoding, network_calls=1, tokens=grid.tokens_of(self.chunk.video))
 

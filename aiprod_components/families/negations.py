@@ -1,8 +1,9 @@
 """Find negations in a prompt, so that "no dolly in" does not select a camera LoRA.
 
-The word lists cover the languages that camera LoRAs have phrases in. A prompt's language is unknown, so a negation of
-one language that is a common word in another may prevent the selection. The response then says so, and the field
-`camera` can force it.
+A phrase in the prompt, such as "dolly in", normally selects a camera LoRA. The word lists here cover all languages
+in which there are such phrases. A prompt's language is unknown, so all lists apply to every prompt. An ordinary word
+may therefore be mistaken for another language's negation, and then no LoRA is selected. The response says so, and
+the user can select the LoRA with the request's field `camera`.
 """
 
 import re
@@ -25,7 +26,8 @@ OTHER_SCRIPTS = """
 לא בלי ללא אין ניט נישט لا بدون دون لن لم ليس بلا نه نہیں بغیر بێ नहीं न बिना मत नाही छैन না নয় ছাড়া নহয় નથી વગર ਨਹੀਂ ਬਿਨਾਂ ନାହିଁ
 இல்லை இல்லாமல் வேண்டாம் లేదు లేకుండా వద్దు ಇಲ್ಲ ಬೇಡ ഇല്ല വേണ്ട නැත නෑ 안 말고 금지
 """
-# These negations are also common words in English or another language, so they count only right next to the phrase.
+# These negations are also common words in English or another language, so they count only near the camera phrase:
+# as one of the two words before it, or as the word after it.
 AMBIGUOUS_WORDS = "ba chan dim ei gun hindi mai mana net ní non nun ora pa sem sense sin sine stop stops tak"
 ADJACENT_NEGATIONS = frozenset(AMBIGUOUS_WORDS.split())
 NEGATIONS = frozenset((ENGLISH + OTHER_LATIN + OTHER_SCRIPTS).split())
@@ -37,8 +39,9 @@ NEGATION_PATTERN = re.compile(
 
 
 def find_negation(before: str, after: str) -> str | None:
-    """Return a word that may negate the phrase between `before` and `after`, or None. Both texts are normalized by
-    `cameras.normalize_text`.
+    """Return a word that may negate a camera phrase, or None.
+
+    `before` and `after` are the texts on either side of the phrase, normalized by `cameras.normalize_text`.
     """
     if joined := NEGATION_PATTERN.search(f" {before} {after} "):
         return joined[0].strip().replace(" ' ", "'")

@@ -9,8 +9,8 @@ from zipfile import BadZipFile, ZipFile
 from aiprod_components.errors import CheckpointError, repair_hint
 from aiprod_components.files.file_changes import truncated_file_error
 
-# These downloaders write out of order under the final name. Until they finish, a control file with this suffix lies
-# beside the file.
+# These downloaders write a file's pieces out of order, under its final name, so an unfinished file can look whole.
+# Until they finish, they keep a control file beside it, such as `model.safetensors.aria2`.
 CONTROL_FILES = {"aria2c": ".aria2", "axel": ".st", "lftp": ".lftp-pget-status"}
 # The first bytes of what may have been downloaded in place of a model's file.
 LFS_POINTER = b"version https://git-lfs."
@@ -19,10 +19,12 @@ CHUNK_BYTES = 1 << 20  # how much is read at a time for a checksum
 
 
 def check_download(file: Path) -> None:
-    """Raise CheckpointError for an unfinished download, a git-lfs pointer or a web page. The caller reports a missing
-    file.
+    """Raise CheckpointError for an unfinished download, a git-lfs pointer or a web page.
+
+    A missing file raises no error here; the caller must handle that case.
     """
     for program, ending in CONTROL_FILES.items():
+        # If `file` is a symlink, look beside its target too. `dict.fromkeys` drops a duplicate path.
         for control in dict.fromkeys((f"{file}{ending}", f"{os.path.realpath(file)}{ending}")):
             if os.path.lexists(control):
                 way_out = f"run {program} again to finish it, or delete {Path(control).name} if you have fetched the file in another way"
@@ -36,9 +38,10 @@ def check_download(file: Path) -> None:
 
 
 def check_torch_file(file: Path) -> None:
-    """Raise CheckpointError like `check_download`, and for a wrong checksum, as where a download has left zeros.
+    """Run `check_download` on a file from `torch.save`, and raise CheckpointError if a checksum is wrong.
 
-    `torch.load` compares no checksums. The caller reports a file that is no whole archive.
+    Such a file is a zip archive, but `torch.load` ignores its checksums. The checksums reveal damage, such as
+    the zeros that an interrupted download leaves. A file that does not open as a zip archive is left to the caller.
     """
     check_download(file)
     try:

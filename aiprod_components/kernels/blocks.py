@@ -1,12 +1,12 @@
-"""Fuse the norms, gates and rotations between the matmuls of an AIPROD v2 block, each sequence into one kernel.
+"""Fuse the small operations of an AIPROD v2 block: the norms, gates and rotations between two matmuls become one kernel.
 
-The residual stream stays in FP32. A norm writes its result in `dtype`, the dtype of the next layer (None: no cast). A
-gate, shift or scale has the shape batch x groups x width. A group is a run of consecutive tokens with one noise
+Each `@fused` function here is the plain PyTorch form of a Triton kernel with the same name (see `fused.py`).
+The residual stream stays in FP32. A norm casts its result to `dtype`, the dtype of the next layer (None: no cast).
+A gate, shift or scale has the shape batch x groups x width. A group is a run of consecutive tokens with one noise
 level, and all groups are equally long.
 
-The `_*_trial` functions build the inputs on which each Triton kernel is checked against its PyTorch form (see
-`fused.py`). Each returns the arguments of one of the fused functions below them; `noise(*shape)` returns a random
-tensor.
+A kernel is checked against its PyTorch form on random arguments, which a `_*_trial` function returns.
+There, `noise(*shape)` returns a random tensor, and the batch size is 2.
 """
 
 from typing import Any
@@ -31,30 +31,38 @@ WIDTH = HEADS * HEAD_WIDTH
 
 
 def _modulated_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
-    return noise(2, tokens, WIDTH) + 1, *noise(2, 2, 2, WIDTH).unbind(dim=2)
+    x = noise(2, tokens, WIDTH) + 1  # a mean of 1, for the norm to remove
+    shift_and_scale = noise(2, 2, 2, WIDTH).unbind(dim=2)  # each has two groups
+    return x, *shift_and_scale
 
 
 def _sum_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
+    """Return the three operands of `x + gate * update`."""
     return noise(2, tokens, WIDTH) + 1, noise(2, 1, WIDTH), noise(2, tokens, WIDTH)
 
 
 def _added_and_normed_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
+    """Return x, gate, update, and the norm's weight and bias."""
     return *_sum_trial(noise, tokens), noise(WIDTH), noise(WIDTH)
 
 
 def _added_and_modulated_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
+    """Return x, gate, update, shift and scale."""
     return *_sum_trial(noise, tokens), *noise(2, 2, 2, WIDTH).unbind(dim=2)
 
 
 def _block_end_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
+    """Return the arguments of `ended`: x, h, gate, update and skip."""
     return noise(2, tokens, WIDTH), *_sum_trial(noise, tokens), 0.9
 
 
 def _heads_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
+    """Return queries or keys, and the weight of their norm."""
     return noise(2, tokens, HEADS, HEAD_WIDTH), noise(HEAD_WIDTH).float()
 
 
 def _rotated_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
+    """Return queries and keys, the weights of their two norms, and a rotation."""
     qkv = rearrange(noise(2, tokens, 3, HEADS, HEAD_WIDTH), "b n three h d -> three b h n d")
     angles = noise(2, 1, tokens, HEAD_WIDTH // 2).float()
     return qkv[:2], noise(2, HEAD_WIDTH).float(), (angles.cos(), angles.sin())

@@ -1,7 +1,8 @@
 """Infer a video's nominal frame rate from its timestamps, and count the frames that do not fit that rate.
 
-The header's rate is not enough: it is a mean, which dropped frames lower. Matroska also rounds timestamps to milliseconds.
-This runs in the sandbox.
+The rate in the file's header is not enough: it is a mean, so dropped frames lower it. The timestamps are not exact
+either: Matroska rounds them to milliseconds. A "period" is the time of one frame at the nominal rate.
+This code runs in the sandbox, the child process that decodes untrusted files.
 """
 
 from fractions import Fraction
@@ -25,13 +26,13 @@ def measure_rate(times: list[float], *, stated: float, tick: float) -> Fraction 
     if not gaps:
         return None
     span = sum(gaps)  # seconds from the first frame to the last
-    steps = _count_periods(gaps)  # the number of frame periods in each gap
-    periods = sum(steps)
-    rounding = min(tick, MAX_ROUNDING_SECONDS) + 1e-9
-    # The frames are even if nothing but the rounding of timestamps moves them off a constant rate.
-    is_even = all(abs(gap - step * span / periods) <= rounding for gap, step in zip(gaps, steps, strict=True))
-    # A candidate rate predicts the span. Errors up to `ignored_error` seconds count as equal, and up to `max_error` the
-    # rate fits.
+    periods_per_gap = _count_periods(gaps)  # 1 for most gaps, 2 where one frame was dropped, and so on
+    periods = sum(periods_per_gap)
+    rounding = min(tick, MAX_ROUNDING_SECONDS) + 1e-9  # seconds; the 1e-9 allows for floating-point error
+    # The frames are evenly spaced if every gap is a whole number of periods, up to the rounding of timestamps.
+    is_even = all(abs(gap - count * span / periods) <= rounding for gap, count in zip(gaps, periods_per_gap, strict=True))
+    # A candidate rate predicts a span of `periods / rate` seconds, and fits if that is off by at most `max_error`.
+    # All candidates that are off by at most `ignored_error` fit equally well.
     ignored_error = rounding if is_even else span / periods / 2
     max_error = ignored_error if is_even else max(ignored_error, MAX_CLOCK_DRIFT * span)
 

@@ -20,5 +20,6 @@ class TI2VidTwoStages(Upscaled, GuidedVideo, frozen=True):
     def record(self, steps: PlanBuilder, family: Family) -> None:
         """Add the calls of both stages to the plan. The request's image, if any, conditions both."""
         condition = first_frame(self)
-        stage1 = Stage1(self.sampling_of(family, is_draft=True), self.loras_of("denoiser", family), condition)
+        sampling = self.sampling_of(family, is_draft=True)  # stage 1 makes the draft, which stage 2 refines
+        stage1 = Stage1(sampling, self.loras_of("denoiser", family), condition)
         ChunkRecorder(self, steps, family).two_stages(stage1, upscale=self.upscale, condition_refiner=condition)

@@ -1,7 +1,7 @@
 """Define all tables of the job database.
 
 A change here needs a revision in `migrations/versions`; a test checks that the two agree.
-Outside the database a job is the record in `records.py`.
+The rest of the server sees a row of `jobs` as the dataclass `Job` in `records.py`.
 """
 
 import re
@@ -64,11 +64,12 @@ class SafeText(TypeDecorator[str]):
         return None if value is None else UNSTORABLE.sub("\N{REPLACEMENT CHARACTER}", value)
 
 
-# A text column for storage keys. Both databases sort it by bytes, so that the keys with one prefix form a range.
+# A text column for keys in the artifact store. SQLite and PostgreSQL (with collation "C") both sort it by bytes,
+# so a range query finds all keys with a given prefix.
 _PATH = Text().with_variant(Text(collation="C"), "postgresql")
 
-# PostgreSQL options for a table whose rows heartbeats update all the time. Free space in each page lets an update leave the
-# indexes alone, and vacuum runs early.
+# PostgreSQL options for a table whose rows are updated at every heartbeat of a dispatcher. Pages are filled to only 70%,
+# so an updated row can stay in its page, and the indexes need no change. Vacuum runs once about 2% of the rows are dead.
 _FREQUENT_UPDATE_OPTIONS = {"fillfactor": "70", "autovacuum_vacuum_scale_factor": "0.02"}
 
 jobs = Table(

@@ -1,8 +1,9 @@
 """Track which weights each stage has loaded.
 
-Replicas publish the fingerprints of their weights in Ray's key-value store. They are not queried, because a query
-would wait behind their work. A job's row in the database records the fingerprints that the job was planned for.
-A stage uses its family's weights unless `weights` in its `user_config` overrides them.
+A fingerprint is a hash that identifies weights. Each replica publishes its fingerprints in Ray's key-value store.
+Asking the replica instead would be slow, because the request would wait behind the replica's work.
+A job's row in the database records the fingerprints that the job was planned for.
+A stage uses its family's weights, unless the key `weights` in its Serve `user_config` names others.
 """
 
 import json
@@ -17,18 +18,22 @@ from deployments.messages import head_store
 class Weights:
     """Holds the fingerprints of the weights that a job uses.
 
-    A `stage_id` names a step's stage: `denoiser`, or `flux.denoiser` if the stage belongs to another family than the job.
+    Most stages use the weights of the job's family. `own` has the fingerprint of each other stage, by its `stage_id`.
+    A `stage_id` is a name such as `denoiser`, or `flux.denoiser` for a stage of a family other than the job's.
     """
 
     family: str  # the fingerprint of the family's weights
-    own: Mapping[str, str] = field(default_factory=dict[str, str])  # by `stage_id`: fingerprints of the stages with other weights
+    own: Mapping[str, str] = field(default_factory=dict[str, str])
 
     def of(self, stage_id: str) -> str:
         """Return the fingerprint of the weights that a stage uses."""
         return self.own.get(stage_id, self.family)
 
     def with_other_family(self, other: str, weights: "Weights", *, stages: Iterable[str]) -> "Weights":
-        """Return these fingerprints, extended by those of the `stages` of the family `other`, which has `weights`."""
+        """Return a copy that also has the fingerprints of the `stages` that the job uses from a second family.
+
+        `other` is that family's name, and `weights` holds that family's fingerprints.
+        """
         return replace(self, own={**self.own, **{f"{other}.{stage}": weights.of(stage) for stage in stages}})
 
     def to_text(self) -> str:
@@ -45,7 +50,7 @@ class StageWeights(NamedTuple):
 
     family: str  # the fingerprint of the family's weights
     fingerprint: str  # the fingerprint of the weights that the stage serves
-    asked: str | None  # `weights` in the stage's `user_config`
+    asked: str | None  # the weights that the stage's `user_config` asks for, if any
     fault: str | None  # the error, if the stage could not load the weights that were asked for
     at: float  # the time of publishing, by the replica's clock
 

@@ -1,8 +1,8 @@
 """Stream a video while it is generated: read its finished parts from the artifact store, and wait for the next ones.
 
-A stream is the concatenation of a job's parts, which are pieces of a fragmented mp4. The job only writes them to the
-store, and the client only reads them from there. So no replica waits for a client, and nothing is read before the client
-asks for it.
+A stream is the concatenation of a job's parts, which are pieces of a fragmented mp4. The job writes its parts to the
+store, and a client's request reads them from there. So no replica waits for a slow client, and no part is read before
+the client asks for it.
 """
 
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
@@ -17,12 +17,15 @@ from deployments.service.file_ranges import FileRange
 from deployments.storage.artifacts import ArtifactStore, part_key
 from deployments.storage.threads import in_store_thread
 
-HEADER_BYTES = 2048  # max size of a fragmented mp4's header
+HEADER_BYTES = 2048  # max size of a fragmented mp4's header, which is read to find the stream's media type
 
 
 @dataclass(frozen=True)
 class Piece:
-    """Holds some bytes of a stream, and their offset in it. For a large piece, `data` may be empty, and `file` says where they are."""
+    """Holds some bytes of a stream, and their offset in the stream.
+
+    For a large piece, `data` may be empty. `file` then says where in the artifact store the bytes are.
+    """
 
     data: bytes
     offset: int
@@ -31,9 +34,9 @@ class Piece:
 
 
 class Streams:
-    """Reads jobs' streams. For a job that has no parts, the stream is its finished file, which `content_of` finds.
+    """Reads the streams of jobs. If a job has no parts, its stream is simply the finished video file.
 
-    With `must_be_checked`, only parts that have passed moderation are read.
+    `content_of` finds a job's finished file. If `must_be_checked` is true, only parts that passed moderation are read.
     """
 
     def __init__(self, store: ArtifactStore, content_of: Callable[[Job], Awaitable[Content]], *, must_be_checked: bool) -> None:
@@ -46,8 +49,8 @@ class Streams:
     ) -> AsyncGenerator[Piece, None]:
         """Yield up to `length` bytes of a job's stream, from `offset` on. If `offset` is the stream's end, yield one empty piece.
 
-        `changes` yields the job whenever it changes, or None once it is deleted. With `as_file_ranges`, a large piece is not
-        read: it has only its `file`. Raises ConflictError when the job fails or is cancelled.
+        `changes` yields the job whenever it changes, or None once it is deleted. If `as_file_ranges` is true, a large piece
+        is not read, and only its `file` is set. Raises ConflictError when the job fails or is cancelled.
         """
         if offset < 0:
             raise InvalidRequestError(f"offset must be at least 0, got {offset}", field="offset")

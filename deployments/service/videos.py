@@ -65,12 +65,17 @@ from deployments.telemetry.traces import current
 # Timeout for reading a preview, so that a hanging bucket does not delay the job's next status event.
 PREVIEW_SECONDS = 2.0
 CONTENT_SECONDS = 10.0  # timeout for finding a file in the artifact store, including the wait for a free thread
-MAX_STREAMS = 200  # open streams and waiting requests per tenant: each occupies a request slot of the ingress
+# The limit for each tenant on open streams, and on requests that wait for a video to finish.
+# Each of them occupies one of the ingress's slots for concurrent requests.
+MAX_STREAMS = 200
 
 
 @dataclass(frozen=True)
 class Created:
-    """Holds a created video job. `replayed` says that an earlier request with the same idempotency key created it."""
+    """Holds a created video job.
+
+    `replayed` is true if the job existed already, from an earlier request with the same idempotency key.
+    """
 
     video: Video
     replayed: bool
@@ -94,7 +99,7 @@ class PreviewEvent:
 
 
 Event = VideoEvent | PreviewEvent
-# A request to store, and the job of the video that it is made from.
+# A request to store, and the job of its source video, such as the draft that it finishes (None: no source).
 Planned = tuple[PlannedRequest, Job | None]
 
 

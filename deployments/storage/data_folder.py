@@ -1,4 +1,7 @@
-"""Create the data folder, which has a server's database, files and secret, and lock it for that server."""
+"""Create a server's data folder, and lock it so that no second server uses it.
+
+The folder holds the job database, the stored files, and the secret with which API keys are hashed.
+"""
 
 import fcntl
 import os
@@ -36,7 +39,8 @@ def claim_folder(folder: Path, *, url: str) -> Iterator[None]:
 def claim_file(file: Path, *, url: str, what: str, way_out: str) -> Iterator[None]:
     """Lock a file, and write the server's URL into it. The lock is released when the process ends, even if it is killed.
 
-    If another server has the lock, raise a ConfigError that names `what` the file protects, and the `way_out`.
+    Raises ConfigError if another server has the lock. `what` and `way_out` are texts for that error:
+    the thing that the lock protects, such as "the data folder /data", and advice for the user.
     """
     with translate_folder_errors(file.parent):
         lock_file = file.open("a+", encoding="utf-8")

@@ -1,4 +1,8 @@
-"""Simulate shared processes: replicas that serve several stages, schedule whole jobs, and may swap weights in before a call."""
+"""Simulate shared processes, which are replicas that serve several stages on one GPU.
+
+Such a process ranks a call by the work left in the call's whole job. If not all networks fit on the GPU, the process
+swaps weights in from RAM before a call.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -14,12 +18,13 @@ class SharedProcessState:
     """Holds the state of one simulated shared process: which weights are on its GPU, and its scheduler's history."""
 
     networks: tuple[str, ...] = ()  # the swappable networks that are on the GPU now
-    at: float = 0.0  # when they were loaded
+    at: float = 0.0  # the simulated time at which their loading ends
     seconds: float = 0.0  # how long loading them took
     history: History = NO_HISTORY
 
     def has(self, call: Call) -> bool:
         """Return whether a call can run without swapping weights in."""
+        # `visit.moving` lists the swappable networks that the call needs.
         return call.visit.moving in ((), self.networks)
 
 
@@ -32,7 +37,7 @@ class SharedReplicas(Replicas):
         return [SharedProcessState() for _ in range(self._stage_queue.replicas)]
 
     def _unloaded(self, replica: Replica, call: Call) -> frozenset[str]:
-        """Return the call's stage (its `stage_id`) if that stage's weights are not on the replica's GPU, else an empty set."""
+        """Return `{call.stage_id}` if the call's weights are not on the replica's GPU, and otherwise an empty set."""
         return frozenset(() if self._loaded[replica.number].has(call) else [call.stage_id])
 
     def _rank(self, replica: Replica, now: float) -> list[Call]:
@@ -43,6 +48,7 @@ class SharedReplicas(Replicas):
             unloaded=frozenset(call.stage_id for call in replica.calls if not loaded.has(call)),
             moved_at=loaded.at,
             move_seconds=loaded.seconds,
+            # For each job: when it began, and the seconds of work left in this call and in its other calls.
             jobs={call.job: WholeJob(call.begun, call.expected + call.rest) for call in replica.calls},
         )
         ranked, loaded.history = choose(replica.calls, loaded.history, device, now=now)

@@ -2,6 +2,7 @@
 
 Most checks compute a result twice, with an optimization and with a plain reference, and compare the two.
 A model is checked the way a server runs it: its stages are built with a config's options, and run the steps of a request.
+The command prints a report with the result of each check and a description of the machine.
 """
 
 import gc
@@ -65,18 +66,18 @@ REPORTED_VARIABLES = (VISIBLE_DEVICES, DEVICE_VARIABLE, *ALLOCATOR_VARIABLES)  #
 COMPILABLE_DEVICES = ("cpu", "cuda", "mps", "xpu")  # the device types that torch.compile supports
 LOUDNESS_WINDOW = 2048  # audio samples that are averaged before two waveforms are compared
 # The largest relative error that passes, for each precision.
-# After a few layers, rounding causes about a third of the tolerance; a wrong kernel causes an error of about 1.
+# After a few layers, the error from rounding is about a third of the tolerance. A wrong kernel has an error of about 1.
 FLOAT32_TOLERANCE = 0.02  # GPUs compute float32 in TF32, with 10 bits of mantissa, and frames are rounded to 8 bits
 BFLOAT16_TOLERANCE = 0.1  # 7 bits of mantissa
 EIGHT_BIT_TOLERANCE = 0.4  # for 8-bit formats: FP8 has 3 bits of mantissa, and SageAttention quantizes to 8 bits in total
 
 Options = Mapping[str, Any]
-Results = Iterator[tuple[str, Tensor]]
+Results = Iterator[tuple[str, Tensor]]  # the tensors to compare, each with a name
 Computation = Callable[[], Results]  # runs one side of a comparison, and yields its named results
 
 
 class Check(Protocol):
-    """Compares an optimized computation with a plain one. `reference` is the plain one's label in the report."""
+    """Compares an optimized computation with a plain one. `reference` names the plain computation in the report."""
 
     @property
     def tolerance(self) -> float: ...

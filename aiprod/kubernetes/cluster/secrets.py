@@ -1,4 +1,7 @@
-"""Create or complete the Kubernetes Secret `aiprod` from the operator's values, and generate random values for the rest."""
+"""Create or update the Kubernetes Secret `aiprod`, from which the pods read their passwords.
+
+The operator gives some values. Other values that the pods need are generated at random, where that is possible.
+"""
 
 import secrets
 from base64 import b64encode
@@ -10,8 +13,9 @@ from aiprod.kubernetes.cluster.manifests import Manifest
 from aiprod_components.errors import InvalidRequestError
 
 SECRET_NAME = "aiprod"  # the Secret's name
-PEPPER = "AIPROD_PEPPER"  # the secret with which API keys are hashed
-# The Deployments that `--trial-stores` adds. The overlay runs these stores itself, so their passwords can be generated.
+PEPPER = "AIPROD_PEPPER"  # the Secret's entry for the pepper: the random value with which API keys are hashed
+# The Deployments that `--trial-stores` adds to a kustomize overlay, for trying AIPROD out. These stores take their
+# passwords from the Secret, so any generated password works.
 TRIAL_STORES = ("deployment.apps/postgresql", "deployment.apps/redis", "deployment.apps/s3")
 
 
@@ -20,11 +24,12 @@ def write_secret(
     manifests: Sequence[Manifest],
     given: Mapping[str, str],
 ) -> dict[str, str]:
-    """Create or complete the Secret with the `given` values. Return for each key whether it was "kept", "generated" or "set".
+    """Write the `given` values into the Secret, and generate the missing values that the pods of `manifests` need.
 
+    Return for each key whether it was "kept", "generated" or "set".
     Raises InvalidRequestError before anything is changed.
     """
-    namespace = manifests[-1].namespace
+    namespace = manifests[-1].namespace  # the manifests are sorted, with the RayService last
     root = f"/api/v1/namespaces/{quote(namespace)}"
     path = f"{root}/secrets/{SECRET_NAME}"
     found = server.find(path)

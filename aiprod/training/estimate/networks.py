@@ -1,7 +1,8 @@
 """Count the parameters, FLOPs and activation memory of each network, from its config and the size of a clip.
 
-These are formulas, because a plan tries hundreds of settings and tracing one step on the meta device takes seconds. A test
-compares them with such a trace. They leave out biases and norms.
+The counts come from formulas, which leave out biases and norms. Tracing a training step on the meta device
+would take seconds, and `plan.py` tries hundreds of settings to fit a run to a GPU. A test compares the
+formulas with such a trace.
 """
 
 from dataclasses import dataclass
@@ -20,7 +21,7 @@ from aiprod_components.models.configs import (
 )
 from aiprod_components.models.tiny_decoder_file import BLOCKS, TinyDecoderConfig
 
-CAPTION_TOKENS = 128  # assumed length of a caption
+CAPTION_TOKENS = 128  # assumed length of a caption, in tokens
 FLOAT32_BYTES = 4  # bytes per float32 value
 Grid = tuple[int, int, int]  # frames, height, width
 
@@ -58,7 +59,10 @@ class LayerCost:
 
 
 def _matmul_cost(weights: float, *, positions: float, activations: float = 0) -> LayerCost:
-    """Count a linear layer or a convolution that applies its `weights` at each of `positions`, at 2 FLOPs per multiply-add."""
+    """Return the cost of a linear layer or a convolution. A multiply-add counts as 2 FLOPs.
+
+    `weights` is the layer's number of parameters, and `positions` the number of tokens or pixels that it computes.
+    """
     return LayerCost(weights, 2 * weights * positions, activations, count=1)
 
 

@@ -1,7 +1,8 @@
 """Compute initial word embeddings for the miniature's text encoder, from the words of synthetic captions.
 
-A word's "meaning" has one number for each attribute value, such as colour = red: the probability that a caption
-states that value if it contains the word, minus the probability among all captions.
+A word's "meaning" is a vector with one number for each attribute value, such as colour = red. The number is
+P(a caption states the value | the caption contains the word) - P(a caption states the value).
+So the word "rouge" gets a high number for colour = red, and "the" gets numbers near 0.
 """
 
 import random
@@ -17,14 +18,17 @@ from aiprod.training.miniature.world.grammar import LANGUAGES, SECOND_SUFFIX, SL
 from aiprod.training.miniature.world.scenes import Scene
 from aiprod_components.models.aiprod_v2.known_words import words_in
 
-# The index of each (attribute, value) pair in a meaning.
+# The index of each (attribute, value) pair in a meaning. The grammar calls an attribute a "slot".
 VALUE_INDICES = {
     (slot, value): number for number, (slot, value) in enumerate((slot, value) for slot in WORD_SLOTS for value in SLOTS[slot])
 }
 
 
 class Meanings(NamedTuple):
-    """Holds the hashes of N words, the most frequent first, and each word's meaning: V numbers from -1 to 1."""
+    """Holds N words, the most frequent first. A word is identified by the hash of its text.
+
+    `values` has each word's meaning: V numbers from -1 to 1.
+    """
 
     hashes: Int[Tensor, " N"]
     values: Float[Tensor, "N V"]
@@ -43,11 +47,12 @@ def find_meanings(scenes: Iterable[Scene], *, count: int, drop: float, rng: rand
     for language in LANGUAGES:
         for scene in scenes:
             caption = write_caption(scene, language=language, rng=rng, drop=drop)
-            states = torch.zeros_like(totals)
-            states[[0, *(1 + VALUE_INDICES[slot.removesuffix(SECOND_SUFFIX), value] for slot, value in caption.attributes.items())]] = 1.0
-            totals += states
+            counted = torch.zeros_like(totals)  # what this caption adds to the counts
+            # An attribute of the scene's second object (`SECOND_SUFFIX`) counts like that of the first.
+            counted[[0, *(1 + VALUE_INDICES[slot.removesuffix(SECOND_SUFFIX), value] for slot, value in caption.attributes.items())]] = 1.0
+            totals += counted
             for word in {word.hash for word in words_in(caption.text)}:
-                by_word[word] = by_word[word] + states if word in by_word else states
+                by_word[word] = by_word[word] + counted if word in by_word else counted
     counts = torch.stack(list(by_word.values()))
     chosen = counts[:, 0].argsort(descending=True)[:count]
     return Meanings(torch.tensor(list(by_word))[chosen], counts[chosen, 1:] / counts[chosen, :1] - totals[1:] / totals[0])

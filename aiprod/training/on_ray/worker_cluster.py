@@ -12,12 +12,16 @@ from aiprod_components.errors import ConfigError
 from deployments.local.cluster import make_job_config, start_ray
 from deployments.local.worker_errors import wait_for_worker
 
-MAX_WORKER_FAILURES = 3  # max number of times in a row that workers may die without progress; one more ends the command
+# The command ends if workers die more often than this without making progress in between.
+MAX_WORKER_FAILURES = 3
 OBJECT_STORE_BYTES = 200_000_000  # size of Ray's object store in bytes; workers send almost nothing through it
 
 
 def enter_directory(directory: Path) -> None:
-    """Change a worker's working directory to the command's, since paths may be relative. Raises ConfigError if its node lacks it."""
+    """Change a worker's working directory to `directory`, where the command was started, so that relative paths work.
+
+    Raises ConfigError if the worker's node has no such directory.
+    """
     if not directory.is_dir():
         raise ConfigError(f"a worker's node has no {directory}; start the command on a disk that all nodes mount at the same path")
     os.chdir(directory)
@@ -25,7 +29,10 @@ def enter_directory(directory: Path) -> None:
 
 @contextmanager
 def worker_cluster(workers: int, *, uses_gpu: bool) -> Iterator[None]:
-    """Connect to the cluster for the duration of the block, or start a local one. Raises ConfigError if that has too few GPUs."""
+    """Connect to the cluster at RAY_ADDRESS, or start a local cluster, for the duration of the `with` block.
+
+    Raises ConfigError if the workers use GPUs and a local cluster has fewer GPUs than workers.
+    """
     import ray
 
     with ExitStack() as stack:
@@ -42,7 +49,7 @@ def worker_cluster(workers: int, *, uses_gpu: bool) -> Iterator[None]:
         stack.callback(ray.shutdown)
         if uses_gpu and (gpus := ray.cluster_resources().get("GPU", 0)) < workers:
             raise ConfigError(f"{workers} workers need {workers} GPUs, and this machine has {gpus:g}; lower --workers")
-        wait_for_worker(logs)
+        wait_for_worker(logs)  # fails early, with the error from Ray's logs, if no worker process can start
         yield
 
 

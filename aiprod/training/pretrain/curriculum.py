@@ -1,7 +1,7 @@
 """Assign spans (pieces of clips) to the denoiser's five training phases, from easy to hard.
 
 If the user has sorted the clips into folders named after the phases, those folders decide. Otherwise spans are ranked
-by their motion, their changes of light, and the VAE's error on them.
+by difficulty: by their motion, their changes of light, and the VAE's reconstruction error.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -16,9 +16,9 @@ from aiprod.training.pretrain.footage import Span
 from aiprod.training.pretrain.pixels import Frames
 from aiprod_components.media.frames import to_unit
 
-# The slice of that ranking that each of the first four phases trains on, from the easiest span (0) to the hardest
-# (1). This follows how AIPROD v2's specification divides 100 hours of clips: phases 2 and 3 each begin with the
-# hardest ten hours of the phase before.
+# The range of difficulty that each of the first four phases trains on: 0 is the easiest span, and 1 the hardest.
+# The ranges follow how AIPROD v2's specification divides 100 hours of clips. They overlap because phases 2 and 3
+# each begin with the hardest ten hours of the phase before.
 PHASE_RANGES = {"simple": (0.0, 0.3), "compound": (0.2, 0.5), "complex": (0.4, 0.8), "edge_cases": (0.8, 1.0)}
 BEST_FRACTION = 0.15  # fraction of the spans that the fifth phase trains on: those that the VAE reconstructs best
 LIGHT_GRID_CELLS = 4  # light is measured on a grid with this many cells per side
@@ -33,27 +33,33 @@ class Difficulty(NamedTuple):
 
 
 def measure_difficulty(frames: Frames, decoded: Float[Tensor, "1 3 t H W"]) -> Difficulty:
-    """Measure a span's difficulty. `decoded` is the VAE's reconstruction of its first frames, and decides the device."""
+    """Measure a span's difficulty, on the device of `decoded`, which is the VAE's reconstruction of the first `frames`."""
     pixels = to_unit(frames[None].to(decoded.device))
     brightness = pixels[0].mean(dim=0)
     cells = F.adaptive_avg_pool2d(brightness, LIGHT_GRID_CELLS)
     return Difficulty(
         motion=brightness.diff(dim=0).abs().mean().item() if len(frames) > 1 else 0.0,
-        # The brightness varies among the grid's cells, and within each cell over time.
+        # The spread of brightness among the grid's cells, plus the spread within a cell over time.
         light=(cells.mean(dim=0).std() + cells.std(dim=0, correction=0).mean()).item(),
         error=(decoded - pixels[:, :, : decoded.shape[2]]).square().mean().sqrt().item(),
     )
 
 
 def has_phase_folders(folders: Mapping[str, frozenset[str]]) -> bool:
-    """Return whether the user has a folder for each of the first four phases. A single folder with such a name may be a coincidence."""
+    """Return whether the user has a folder for each of the first four phases.
+
+    All four are required, because a single folder called "simple" may be a coincidence.
+    """
     return PHASE_RANGES.keys() <= folders.keys()
 
 
 def spans_of_phase(
     phase: str, spans: Sequence[Span], *, folders: Mapping[str, frozenset[str]], measures: Callable[[Span], Difficulty]
 ) -> list[Span]:
-    """Return the spans that a phase focuses on, at least one. `folders` has the digests of the clips in each phase's folder."""
+    """Return the spans that a phase focuses on, at least one.
+
+    `folders` has the digests of the clips in each phase's folder. `measures` returns a span's difficulty.
+    """
     if has_phase_folders(folders) and (in_folder := [span for span in spans if span.digest in folders.get(phase, ())]):
         return in_folder
     measured = torch.tensor([measures(span) for span in spans])

@@ -1,7 +1,8 @@
-"""Collect the weights of a pretraining run's finished parts (networks or training phases) into complete models.
+"""Assemble a complete model from the weights that a pretraining run has trained so far.
 
-They are linked into the run's own model folder, from which the next part reads, and copied to the user's output
-folder.
+A run trains one "part" (a network or a training phase) after another. The weights of finished parts go to two places.
+They are linked into the run's own model folder, from which the next part loads the networks that it needs.
+They are also copied to the user's output folder.
 """
 
 import filecmp
@@ -18,7 +19,8 @@ from aiprod_components.families.model_file import MAGNITUDES_FILE, MODEL_FILE
 from aiprod_components.files.digests import digest_of_file
 from aiprod_components.files.user_files import PARTIAL_FILE_NAME, remove_partials, replacing, sync, write_file, write_new
 
-# Glob patterns, relative to a run's folder, of the folders in which parts have saved weights.
+# Glob patterns of the folders in which parts have saved weights, relative to the run's folder (see `progress.py`).
+# `PART/round-2` is a part's second round of training. `SET_ASIDE` holds parts that were started over.
 ROUND_FOLDER_GLOBS = ("*", "*/round-*", f"{SET_ASIDE}/*/*", f"{SET_ASIDE}/*/*/round-*")
 
 
@@ -31,7 +33,8 @@ def link_all(folders: Iterable[Path], model: Path) -> None:
     """Make the folder `model` hold exactly the networks of `folders`: as hard links, or as copies where links are unsupported."""
     files = files_in(folders)
     for name, file in files_in([model]).items():
-        # A file is outdated if it differs from its source, or if it is a network's file that no longer has a source.
+        # A file is outdated if it differs from the file of the same name in `folders`.
+        # If `folders` have no such file, only weights and JSON files count as outdated.
         is_outdated = not filecmp.cmp(files[name], file) if name in files else name.suffix in (".safetensors", ".json")
         if is_outdated or PARTIAL_FILE_NAME.fullmatch(name.name):
             file.unlink()

@@ -24,13 +24,13 @@ from aiprod_components.values import VideoShape
 
 SIDE_MULTIPLE = 32  # width and height are multiples of this: stage 1 has half resolution, and a latent covers 16 pixels
 MIN_SIDE = 64
-# A long video is made in chunks, and each must be longer than the nine frames that it repeats from the one before.
+# A long video is made in chunks. A chunk repeats nine frames of the previous chunk, so it must have more than nine.
 MIN_FRAMES = 17
 OPTIONAL_PARTS = tuple(name for name in PARTS if name not in REQUIRED)
 # In training, the refiner's starting noise level lies between these multiples of `refinement_sigmas[0]`.
 FIRST_SIGMA_FACTORS = (0.75, 1.25)
-# For each control that needs a model to compute its reference videos: the recipe's field that names that model. The
-# server's argument has the same name.
+# The depth and pose control LoRAs train on videos that a separate model, an estimator, computes from the clips.
+# This maps each of them to the recipe's field that names its estimator. The server has an argument of the same name.
 ESTIMATORS = {"depth": "depth_estimator", "pose": "pose_estimator"}
 PATH_FIELDS = ("data", "output", "weights", "held_out", "i3d", "alexnet")  # the recipe's fields that hold paths
 
@@ -52,9 +52,8 @@ class PartSettings(Strict):
 class ModelRecipe(Strict):
     """The settings of a run that trains a new model.
 
-    Each of the denoiser's phases focuses on a subset of the clips. `phase_share` is the fraction of its batches that
-    come from that subset. The rest come from all clips, since a phase that saw only its subset would forget the
-    others.
+    Each of the denoiser's phases focuses on a subset of the clips. `phase_share` is the fraction of a phase's batches
+    that come from its subset. The other batches come from all clips, so that the denoiser does not forget the rest.
     """
 
     new_model: SizeName

@@ -20,22 +20,24 @@ TEXT_TOKENS = 512  # length of the padded prompt; image tokens, if any, come bef
 
 
 def fuse_blocks(transformer: Any) -> None:
-    """Replace a transformer's blocks with fused ones. Call this before it is placed on a device."""
+    """Replace a transformer's blocks with fused ones. Call this before the transformer is placed on a device."""
     transformer.blocks = nn.ModuleList(map(WanBlock, transformer.blocks))
     if hasattr(transformer, "vace_blocks"):
         transformer.vace_blocks = nn.ModuleList(map(ControlBlock, transformer.vace_blocks))
     for layer in transformer.modules():
         if hasattr(layer, "processor"):
             layer.set_processor(WanAttention())
+    # Embed a timestep once for all tokens that share it. The transformer's last norm reads the embedder's output 0.
     group_timesteps(transformer, transformer.condition_embedder, for_last_norm=0)
 
 
 def project_padding_once(transformer: Any) -> None:
     """Shorten a prompt's zero padding to one token, so that cross-attention projects the padding only once.
 
-    The attention processor then repeats that token's key and value `repeats` times, which restores the full length.
+    Each attention processor's `repeats` is set to the number of tokens that were cut off. The processor appends
+    that many copies of the padding token's key and value, which restores the full length.
     """
-    processors = [layer.processor for name, layer in transformer.named_modules() if name.endswith(".attn2")]
+    processors = [layer.processor for name, layer in transformer.named_modules() if name.endswith(".attn2")]  # cross-attention
 
     def cut(_: nn.Module, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
         prompt = kwargs["encoder_hidden_states"]
@@ -48,7 +50,10 @@ def project_padding_once(transformer: Any) -> None:
 
 
 def _count_padding(prompt: Float[Tensor, "B N W"]) -> int:
-    """Count the trailing tokens that are zero in all rows, which waits for the device. On the meta device, assume no padding."""
+    """Count the trailing tokens that are zero in all prompts of the batch. This synchronizes with the GPU.
+
+    A tensor on the meta device has no values, so it counts as unpadded.
+    """
     if prompt.is_meta:
         return 0
     is_zero = (prompt == 0).all(dim=(0, 2))

@@ -24,10 +24,13 @@ class WanDecoder(nn.Module):
 
     def __init__(self, layers: Any, dtype: torch.dtype) -> None:
         super().__init__()
-        for upsampler in filter(None, map(_upsampler_of, layers.up_blocks)):
+        upsamplers = map(_upsampler_of, layers.up_blocks)  # None for a level that does not upsample
+        for upsampler in filter(None, upsamplers):
+            # diffusers' `resample` is a 2x upsampling [0] and a convolution [1]. One faster layer replaces both.
             upsampler.resample = FoldedUpsampling(upsampler.resample[1])
         self.layers: Any = layers.to(dtype)
         wan_layers.put_channels_last(layers)
+        # The causal convolutions: they also read earlier frames, so each needs an entry in the frame cache.
         self.causal = [layer for layer in layers.modules() if isinstance(layer, nn.Conv3d)]
 
     @property
@@ -35,14 +38,14 @@ class WanDecoder(nn.Module):
         return self.layers.conv_in.weight.dtype
 
     def forward(self, x: Tensor, frame_cache: list[Tensor | None]) -> Chunk:
-        """Decode the next latent frame into channels-last frames.
+        """Decode the next latent frame `x`. Return its video frames, as time x height x width x channels.
 
-        `frame_cache` has an entry for each convolution in `self.causal`: the last frames of its previous input, or
-        None at the start of a video. The list is updated in place.
+        `frame_cache` has an entry for each convolution in `self.causal`. The entry holds the last frames of that
+        convolution's previous input, or None at the start of a video. The list is updated in place.
         """
         past: FrameCache = {layer: frames for layer, frames in zip(self.causal, frame_cache, strict=True) if frames is not None}
         is_first = not past
-        frame_cache.clear()  # so that each layer frees its old frames
+        frame_cache.clear()  # now only `past` holds the old frames, so each layer can free its own
         x = wan_layers.run_convolution(self.layers.conv_in, wan_layers.as_chunk(x).to(self.dtype), past)
         x = wan_layers.run_middle(self.layers.mid_block, x, past)
         for level in self.layers.up_blocks:
@@ -51,8 +54,8 @@ class WanDecoder(nn.Module):
             for block in level.resnets:
                 x = wan_layers.run_residual(block, x, past)
             if upsampler := _upsampler_of(level):
-                # Double the frames: the convolution makes two frames' channels from each. The first latent frame
-                # stays one frame.
+                # Double the number of frames: `time_conv` doubles the channels, and each half becomes a frame.
+                # The video's first latent frame is not doubled.
                 if upsampler.mode == "upsample3d" and not is_first:
                     x = wan_layers.run_convolution(upsampler.time_conv, x, past)
                     x = rearrange(x, "t h w (two c) -> (t two) h w c", two=2).contiguous()

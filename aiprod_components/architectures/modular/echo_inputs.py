@@ -1,4 +1,7 @@
-"""Translate AIPROD's calls into the inputs of JoyAI-Echo's pipeline blocks. `inputs.py` describes the methods."""
+"""Translate AIPROD's calls into the inputs of the model JoyAI-Echo, which runs as a modular pipeline of diffusers.
+
+The base class `Inputs`, in `inputs.py`, documents each method and its parameters.
+"""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -30,7 +33,7 @@ class EchoInputs(Inputs):
         return {"sigmas": DEFAULT_ECHO_SIGMAS, "frame_rate": call.video.frame_rate}
 
     def scale_pixels(self, pixels: Tensor) -> Tensor:
-        return pixels * 2 - 1
+        return pixels * 2 - 1  # from [0, 1] to the VAE's range, [-1, 1]
 
 
 INPUTS: Inputs = EchoInputs()

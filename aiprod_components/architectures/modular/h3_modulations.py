@@ -1,7 +1,8 @@
-"""Precompute H3's AdaLN modulations for all steps of a schedule, so that the weights that produce them can stay off the GPU.
+"""Precompute MiniMax-H3's AdaLN modulations for all sampler steps, so that the AdaLN weights can stay off the GPU.
 
-Two fifths of H3's weights are in the blocks' `adaln_proj`, whose only input is the noise level. With `offload: conditioning` they stay in
-RAM, and are copied to the GPU once for each schedule and set of LoRAs.
+Two fifths of H3's weights are in the blocks' `adaln_proj` layers, whose only input is the noise level. With the
+option `offload: conditioning`, these weights stay in RAM. They are copied to the GPU only once for each
+combination of a noise schedule and LoRAs.
 """
 
 from collections.abc import Hashable, Iterator, Sequence
@@ -19,12 +20,14 @@ from aiprod_components.kernels.graphs import outside_graphs
 
 CACHE_BYTES = 4e9  # RAM for cached modulations; the default schedule takes 1 GB
 
-Modulation = Float[Tensor, "6 G D"]  # shift, scale and gate for attention and feed-forward x token groups x width
-Table = Sequence[Sequence[Modulation]]  # indexed by block, then by step
+# One block's modulation in one step. The 6 rows are a shift, a scale and a gate, for attention and for the
+# feed-forward layer. G is the number of token groups, each with its own modulation, and D is the model's width.
+Modulation = Float[Tensor, "6 G D"]
+Table = Sequence[Sequence[Modulation]]  # a whole schedule's modulations: table[block][step]
 
 
 class PrecomputedProjection(nn.Module):
-    """Replaces a block's `adaln_proj`, and returns the precomputed `modulation` that was set on it."""
+    """Replaces a block's `adaln_proj`, and returns the `modulation` that `Modulations.given` has set for the step."""
 
     def __init__(self, projection: Any) -> None:
         super().__init__()
@@ -52,7 +55,7 @@ class Modulations:
     """Caches the modulations of a transformer's blocks for the most recently used schedules."""
 
     def __init__(self, transformer: Any, device: torch.device) -> None:
-        """Move all other weights of the transformer from RAM to the device."""
+        """Move the transformer from RAM to the device, except for the blocks' `adaln_proj` layers."""
         blocks = list(transformer.transformer_blocks)
         self._projections = [PrecomputedProjection(block.adaln_proj) for block in blocks]
         # Detach the projections while the transformer moves, so that their weights stay in RAM.

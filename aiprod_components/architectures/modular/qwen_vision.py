@@ -27,6 +27,7 @@ IMAGE_TOKEN = "<|image_pad|>"
 VIDEO_TOKEN = "<|video_pad|>"
 # What Qwen3VLVideoProcessor assumes where its config says nothing.
 VIDEO_DEFAULTS: Mapping[str, Any] = {
+    # Despite their names, the "edges" are the min and max number of pixels in all frames of a clip together.
     "size": {"shortest_edge": 128 * 32**2, "longest_edge": 768 * 32**2},
     "image_mean": (0.5, 0.5, 0.5),
     "image_std": (0.5, 0.5, 0.5),
@@ -39,7 +40,7 @@ Frames = UInt8[np.ndarray, "T H W 3"]
 
 @dataclass(frozen=True)
 class _Patcher:
-    """Cuts frames into patches. Fields are named as in the configs; the "edges" in `size` are the min and max pixels of a whole clip."""
+    """Cuts frames into patches. The fields up to `merge_size` come from the processor's config (see `VIDEO_DEFAULTS`)."""
 
     size: Mapping[str, int]
     image_mean: Sequence[float]
@@ -53,8 +54,8 @@ class _Patcher:
     def _patch_all(self, clips: Sequence[Frames], *, counted: Sequence[int]) -> tuple[Tensor, Tensor]:
         """Return the patches of all clips, and each clip's grid of patches (time, height, width). An image is a clip of one frame.
 
-        `size` limits the pixels of a whole clip. `counted` has, for each clip, the number of frames to assume for
-        that limit.
+        Each clip is resized so that the pixels of all its frames are within `size`. `counted` has each clip's
+        number of frames for that calculation. For a video, the number includes the padding to whole patches in time.
         """
         patches: list[Tensor] = []
         grids: list[tuple[int, int, int]] = []

@@ -1,6 +1,7 @@
-"""Decode a long video in one pass, so that it can be split into clips: yield deinterlaced BT.709 frames, audio, and reports of damage.
+"""Decode a long video in one pass, so that it can be split into clips.
 
-Runs in the sandbox, like `film_reader`. Timestamps count from the start of the file, and never decrease.
+The reader yields deinterlaced BT.709 frames, audio, and notices of where the file is damaged. Timestamps count from
+the start of the file, and never decrease. This code runs in the sandbox, the child process that decodes untrusted files.
 """
 
 from collections import deque
@@ -51,17 +52,18 @@ class TimedAudio(NamedTuple):
 
 
 class DamageReport(NamedTuple):
-    """A report that the `video` or `sound` track is damaged at this point. Video damage lasts until the next keyframe."""
+    """Says that a track is damaged at this point of the file. Video damage lasts until the next keyframe."""
 
-    track: str
+    track: str  # "video" or "sound"
     reason: str
 
 
 def read_archive(descriptor: int, *, field: str, side: int) -> Iterator[Answer | TimedAudio]:
     """Yield the properties of the video in the open file `descriptor`, then its frames, audio and damage, then an end marker.
 
-    All come in file order. Frames are shrunk to a shorter side of at most `side` pixels, and are not rotated. `field`
-    names the file in errors. Raises InvalidMediaError if no frame can be decoded.
+    An `Answer` is a message to the parent process: a JSON header and raw bytes, which are empty except for a frame.
+    Everything comes in file order. Frames are shrunk to a shorter side of at most `side` pixels, and are not rotated.
+    `field` names the file in errors. Raises InvalidMediaError if no frame can be decoded.
     """
     with open_film(descriptor, field=field, with_audio=True) as (container, stream):
         converter: _Converter | None = None

@@ -1,4 +1,7 @@
-"""Generate random textures with the statistics of photographs, and silhouettes to cut from them. No real image is used."""
+"""Generate random textures with the statistics of photographs, and silhouettes to cut from them. No real image is used.
+
+`layers.py` moves these cut-outs over each other, to make training clips for the optical flow network.
+"""
 
 import math
 from collections.abc import Callable
@@ -32,19 +35,21 @@ def _standardized(texture: Texture) -> Texture:
 
 
 def _draw_shape(draw: ImageDraw.ImageDraw, rng: Random, *, x: float, y: float, radius: float, fill: tuple[int, ...] | int) -> None:
-    """Draw an ellipse, a polygon or a bar."""
+    """Draw a random shape around (x, y): an ellipse (35% of the time), a polygon (45%) or a bar (20%)."""
     kind = rng.random()
     if kind < 0.35:
         half_height = radius * rng.uniform(0.4, 1)
         draw.ellipse((x - radius, y - half_height, x + radius, y + half_height), fill=fill)
     elif kind < 0.8:
+        # 3 to 8 corners, each as (distance from the centre, angle). Sorting the angles orders them around the centre.
         corners = [(rng.uniform(0.5, 1.2) * radius, angle) for angle in sorted(rng.uniform(0, math.tau) for _ in range(rng.randint(3, 8)))]
         draw.polygon([(x + distance * math.cos(angle), y + distance * math.sin(angle)) for distance, angle in corners], fill=fill)
     else:
         angle = rng.uniform(0, math.tau)
         right = 2 * radius * math.cos(angle)
         down = 2 * radius * math.sin(angle)
-        draw.line((x - right, y - down, x + right, y + down), fill=fill, width=max(round(radius * rng.uniform(0.05, 0.4)), 1))
+        thickness = max(round(radius * rng.uniform(0.05, 0.4)), 1)
+        draw.line((x - right, y - down, x + right, y + down), fill=fill, width=thickness)
 
 
 def _leaves(rng: Random) -> Texture:

@@ -1,7 +1,7 @@
 """Read the tensors of a GGUF file into ordinary memory, one at a time, without memory-mapping the file.
 
-A mapped file can crash the process if it is overwritten, and the `gguf` library always maps what it reads. So the library gets only a copy
-of the header.
+If a mapped file is overwritten, the process can crash. The `gguf` library always maps the file that it reads.
+So the library gets only a temporary copy of the header, and this module reads the tensors itself.
 """
 
 from pathlib import Path
@@ -17,7 +17,9 @@ from aiprod_components.files.unfinished_downloads import check_download
 from aiprod_components.models.tensor_file import Entry, Gaps, read_tensor
 
 MAGIC = b"GGUF"  # the first bytes of every GGUF file
-HEADER_BYTES = 1 << 24  # bytes copied as the header; enough, since a diffusion transformer's header holds no tokenizer
+# How much of a file is copied as its header. A header can be large if it holds a tokenizer, but that of a
+# diffusion transformer holds none.
+HEADER_BYTES = 1 << 24
 
 
 def read_gguf(file: Path) -> dict[str, Tensor]:
@@ -39,19 +41,20 @@ def _list_entries(file: Path) -> list[Any]:
     with file.open("rb") as content, NamedTemporaryFile() as copy:
         head = content.read(HEADER_BYTES)
         copy.write(head)
-        copy.truncate(file.stat().st_size)  # extend the copy to the real size, as a sparse file
+        copy.truncate(file.stat().st_size)  # pad to the real size, which the library expects; the padding is sparse
         copy.flush()
         try:
             return GGUFReader(copy.name).tensors
         except (ValueError, LookupError) as error:
-            # A file that begins like GGUF, but cannot be parsed, is reported as cut off.
+            # A file that begins like GGUF, but cannot be parsed, is reported as truncated.
+            # This includes a file that ends within the four magic bytes.
             if MAGIC.startswith(head[: len(MAGIC)]):
                 raise truncated_file_error(file, _describe_error(file, error), way_out=_hint_for(file)) from error
             raise
 
 
 def _check_gaps(file: Path, entries: list[Any]) -> None:
-    """Raise CheckpointError if a download has left zeros in the file."""
+    """Raise CheckpointError if the file has a gap: a stretch of zeros that an interrupted download never filled."""
     places = dict[str, Entry]()
     for entry in entries:
         begin = int(entry.data_offset)
