@@ -1,4 +1,8 @@
-"""Turn a capacity plan into its JSON report, and into the replica counts for a serve config."""
+"""Turn a capacity plan into its JSON report, and into the replica counts for a serve config.
+
+A `Plan` here is not the plan of a video. It says how many replicas each stage needs to meet a latency target (the SLO)
+under some traffic, and holds the result of simulating them.
+"""
 
 from typing import Any
 
@@ -12,13 +16,14 @@ def report_of(plan: Plan, served: ServedConfig) -> dict[str, Any]:
     """Return the JSON report of a plan. `served` is the serve config that was planned for."""
     scenario = plan.scenario
     outcome = plan.verdict.outcome
+    # The plan gives each stage its own pool, even where the config puts a family's stages into one process. Say so.
     shared_notes = [f"{name} has a shared process; planned with pools" for name in sorted(served.shared)]
     return {
         "traffic": scenario.traffic.name,
         "seconds": scenario.traffic.seconds,
-        "arrivals": len(outcome.columns),
+        "arrivals": len(outcome.columns),  # the number of simulated requests
         "slo": str(plan.slo),
-        "holds": plan.verdict.holds,
+        "holds": plan.verdict.holds,  # whether the SLO is met
         "faults": list(plan.verdict.violations),
         "latency_seconds": latency_of(outcome),
         "throughput_per_minute": throughput_of(outcome, scenario.traffic.seconds),
@@ -27,12 +32,14 @@ def report_of(plan: Plan, served: ServedConfig) -> dict[str, Any]:
         "jobs_at_once": outcome.peak,
         "cost_per_hour": plan.cost_per_hour,
         "cost_per_1000_videos": plan.cost_per_1000(plan.cost_per_hour),
+        # The multiple of the traffic at which the SLO is missed, and the stage that is then the bottleneck.
         "breaks_first": {
             "factor": plan.breaks.factor,
             "tried_up_to": plan.breaks.tried,
             "stage": plan.breaks.bottleneck,
             "faults": list(plan.breaks.violations),
         },
+        # For comparison: the plan for "monoliths", where each GPU holds all stages and makes one video at a time.
         "monolith": None if plan.monolith is None else _monolith(plan, plan.monolith),
         "sources": {"times": scenario.times.source, "pools": scenario.pools.source},
         "notes": [*served.absent.values(), *shared_notes],
@@ -47,7 +54,7 @@ def latency_of(outcome: Outcome) -> dict[str, float]:
 def throughput_of(outcome: Outcome, seconds: float) -> float:
     """Return the videos completed per minute.
 
-    The time runs until the traffic's `seconds` or the last video end, whichever is later.
+    `seconds` is how long the traffic lasts. If the last video is completed later than that, its time is used instead.
     """
     done = outcome.done[outcome.completed]
     return 0.0 if not len(done) else round(60 * len(done) / max(float(done.max()), seconds), 4)

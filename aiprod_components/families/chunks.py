@@ -1,4 +1,4 @@
-"""Split a long video into chunks, each of which begins with the end of the one before."""
+"""Split a long video into chunks that are generated in turn. Each chunk begins with the end of the previous chunk."""
 
 from dataclasses import dataclass
 
@@ -7,9 +7,10 @@ from aiprod_components.values import LatentGrid
 
 @dataclass(frozen=True)
 class Chaining:
-    """How long videos are split into chunks.
+    """The settings by which a model splits a long video into chunks.
 
-    - `window`, `seconds`: the max number of frames in a chunk, and its max duration.
+    - `window`: the max number of frames in a chunk.
+    - `seconds`: the max duration of a chunk.
     - `overlap`: how many latent frames at the start of a chunk repeat the end of the previous chunk. To get them, the
       previous chunk is decoded and its last frames are encoded again.
     - `decoded_bytes`: how many bytes of such decoded chunks are kept for the final video. Chunks beyond this limit are
@@ -25,18 +26,19 @@ class Chaining:
     has_equal_chunks: bool = False
 
     def window_at(self, frame_rate: float, grid: LatentGrid) -> int:
-        """Return how many frames a chunk has at this frame rate."""
-        longest = int(self.seconds * frame_rate + 1e-6)
-        # At a low frame rate the overlap alone can last `seconds`, but every chunk must add frames.
-        shortest = grid.frames_in(self.overlap + 1)
-        latent_frames = (longest - 1) // grid.time + 1
-        return max(min(self.window, grid.frames_in(latent_frames)), shortest)
+        """Return the max number of frames in a chunk at this frame rate."""
+        max_frames = int(self.seconds * frame_rate + 1e-6)  # 1e-6 keeps a rounding error from costing a frame
+        # Every chunk must add a latent frame to its overlap, even if a low frame rate makes it last over `seconds`.
+        min_frames = grid.frames_in(self.overlap + 1)
+        # Round `max_frames` down to whole latent frames.
+        latent_frames = (max_frames - 1) // grid.time + 1
+        return max(min(self.window, grid.frames_in(latent_frames)), min_frames)
 
     def spans(self, num_frames: int, grid: LatentGrid, *, frame_rate: float, extends: tuple[int, ...] = ()) -> list[tuple[int, int]]:
         """Return each chunk's first frame and the frame after its last, in as few chunks as possible.
 
-        If the video extends earlier videos, `extends` has their frame counts, shortest first. The frames of each earlier
-        video are split as they were then.
+        If the video extends earlier videos, `extends` has their frame counts, shortest first. The frames of an earlier
+        video are split into the same chunks as when that video was made.
         """
         window = self.window_at(frame_rate, grid)
         overlap = grid.frames_in(self.overlap)

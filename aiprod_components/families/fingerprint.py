@@ -18,11 +18,13 @@ from aiprod_components.files.digests import Stamp, digest_of_file, digests_of_fi
 from aiprod_components.models.tensor_file import LONGEST_HEADER
 
 CODE_FOLDER = Path(__file__).parents[1]  # the folder of the package `aiprod_components`
-# Folders that the code's hash leaves out. They only provide calls and weights, which are hashed themselves.
+# Subfolders that are left out of the code's hash. Their code only provides weights (`miniature`) and calls (`pipelines`).
+# The weights are hashed here, and each call is hashed into its result's identity.
 NOT_EXECUTED_BY_STAGES = ("miniature", "pipelines")
 # The packages whose versions can change a result.
 PACKAGES = ("torch", "numpy", "transformers", "tokenizers", "av", "pillow", "diffusers", "ftfy")
-# `sample_of_file` hashes a small file whole. Of a larger file it hashes short samples, which are at most a stride apart.
+# `sample_of_file` is a cheap hash. It reads a file of up to MAX_UNSAMPLED_BYTES whole. From a larger file it reads
+# blocks of SAMPLE_BYTES, which are at most MAX_STRIDE_BYTES apart.
 MAX_UNSAMPLED_BYTES = 16 << 20
 SAMPLE_BYTES = 4 << 10
 MAX_STRIDE_BYTES = 2 << 20
@@ -35,7 +37,8 @@ def fingerprint_of(tables: dict[str, Any], files: NamedFiles) -> str:
     """Hash `tables` (a family's settings, as JSON data), the full content of its files, our code and the package versions."""
     versions = {package: _version_of(package) for package in PACKAGES}
     contents = sorted(hash_files(files).items())
-    return hashlib.sha256(json.dumps([tables, versions, digest_of_code(CODE_FOLDER), contents], sort_keys=True).encode()).hexdigest()
+    as_json = json.dumps([tables, versions, digest_of_code(CODE_FOLDER), contents], sort_keys=True)
+    return hashlib.sha256(as_json.encode()).hexdigest()
 
 
 def hash_files(files: NamedFiles) -> dict[str, str]:
@@ -45,16 +48,17 @@ def hash_files(files: NamedFiles) -> dict[str, str]:
 
 
 def files_in(kind: str, folder: Path | None, *patterns: str) -> Iterator[tuple[str, Path]]:
-    """Yield the files of a folder (None: no files) that match one of the patterns, named `kind/path`."""
+    """Yield (name, path) for each file in `folder` that matches a glob pattern. Yield nothing if `folder` is None.
+
+    The name is `kind`, a slash, and the path within the folder, such as "weights/vae.json".
+    """
     if folder is not None:
         files = {file for pattern in patterns for file in folder.glob(pattern) if file.is_file()}
         yield from ((f"{kind}/{file.relative_to(folder).as_posix()}", file) for file in files)
 
 
 def files_below(kind: str, folder: Path | None, *endings: str) -> Iterator[tuple[str, Path]]:
-    """Yield the files with these suffixes in a folder and its subfolders (None: no files), named `kind/path`. Links are
-    followed.
-    """
+    """Like `files_in`, but yield the files with these endings in `folder` and all its subfolders. Links are followed."""
     if folder is not None:
         files = (file for file in walk(folder) if file.name.endswith(endings) and file.is_file())
         yield from ((f"{kind}/{file.relative_to(folder).as_posix()}", file) for file in files)

@@ -8,10 +8,10 @@ import ctypes
 import platform
 
 MIB = 2**20
-# Values in bytes, by `mallopt` parameter number.
+# The arguments for glibc's `mallopt`. Each key is the number of an M_* constant in malloc.h, and each value is in bytes.
 SETTINGS = {
-    -3: 32 * MIB,  # M_MMAP_THRESHOLD, at its highest: larger blocks are still returned
-    -2: 64 * MIB,  # M_TOP_PAD: as large as a thread's heap, so that an empty heap is kept
+    -3: 32 * MIB,  # M_MMAP_THRESHOLD: larger blocks still go back to the system; this is the highest value allowed
+    -2: 64 * MIB,  # M_TOP_PAD: spare memory that a heap keeps; a thread's heap has this size, so it stays even when empty
     -1: 256 * MIB,  # M_TRIM_THRESHOLD: free memory at the top of the heap is kept up to this size
 }
 

@@ -1,7 +1,8 @@
 """Pair a small PyTorch function (its "plain" form) with a fused Triton kernel, and call the kernel wherever it works.
 
-The plain form runs on a CPU, with gradients, under `torch.compile`, and where the kernel fails its check. The check compares both forms on
-trial inputs. It runs at the first call for each device and dtype, which a replica makes while it warms up.
+The plain form runs instead in any of these cases: on a CPU, with gradients enabled, under `torch.compile`, or if the
+kernel fails its check. The check compares both forms on trial inputs. It runs at the first call for each device and
+dtype. A replica makes that call while it warms up.
 """
 
 import logging
@@ -29,8 +30,9 @@ Trial = Callable[[DrawRandom, int], tuple[Any, ...]]  # builds a kernel's test a
 TRITON_DEVICE_TYPES = ("cuda",)  # device types on which Triton is used
 MIN_COMPUTE_CAPABILITY = 7  # minimum compute capability, as in PyTorch's compiler; a GTX 1070 has 6.1
 TRIAL_TOKENS = 6  # tokens in the inputs of a check
-ROUNDINGS = 4  # tolerance of the check, in rounding errors of the dtype; the plain form also rounds between its operations
-MIN_TOLERANCE = 1e-5  # FP32 sums differ by about this much with the order of their terms
+# The check's tolerance, in multiples of the dtype's epsilon. It is above 1 because the plain form rounds after each operation.
+ROUNDINGS = 4
+MIN_TOLERANCE = 1e-5  # the order of the terms changes an FP32 sum by about this much
 
 # Set by a rehearsal, which counts work on the meta device. The hook receives a call of a plain form, runs it, and
 # counts it as one GPU kernel, as the Triton form would be.
@@ -39,7 +41,11 @@ _is_plain = ContextVar("is_plain", default=False)  # True inside `plain_forms`, 
 
 
 class Kernel(Generic[P, R]):
-    """Calls the Triton form if it works for the device and dtype of the first argument, and otherwise the plain form."""
+    """Calls the Triton form if it works for the device and dtype of the first argument, and otherwise the plain form.
+
+    `module` names the module of this package that has the Triton form, under the same name as `plain`.
+    `trials` build the inputs for the check. There is one trial for each variant of the kernel.
+    """
 
     def __init__(self, plain: Callable[P, R], *, module: str, trials: Sequence[Trial]) -> None:
         self.name = plain.__name__

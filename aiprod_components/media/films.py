@@ -1,6 +1,7 @@
 """Scan and read local video files of any length ("films"), such as training data. An image counts as a film of one frame.
 
-The sandbox decodes them (`film_reader`); this process sees only numbers, pixels and samples.
+A child process without rights, the "sandbox", decodes the files with `readers/film_reader.py`. This process receives
+only numbers, pixels and audio samples.
 """
 
 import re
@@ -34,8 +35,8 @@ DAY_SECONDS = 24 * 3600
 LOCAL_FILE_LIMITS = Limits(cpu_seconds=DAY_SECONDS, wall_seconds=float(DAY_SECONDS))
 MAX_SIDE = 65_536  # max width or height accepted from the sandbox
 IMAGE_ENDINGS = (".png", ".jpg", ".jpeg", ".webp", ".avif", ".heic", ".heif")
-# Patterns of the first bytes of an image, and of a film (mp4 or Matroska). HEIC and AVIF images begin with an `ftyp`
-# box like mp4, and differ in the brand that follows.
+# Patterns for the first bytes of an image, and of a video (mp4 or Matroska). HEIC and AVIF images begin with `ftyp`,
+# as mp4 does. The four letters after `ftyp` tell them apart.
 IMAGE_SIGNATURE = re.compile(rb"\x89PNG|\xff\xd8\xff|RIFF.{4}WEBP|.{4}ftyp(?:he[iv][cxms]|m[is]f1|avi[fs])", re.DOTALL)
 VIDEO_SIGNATURE = re.compile(rb".{4}ftyp|\x1aE\xdf\xa3", re.DOTALL)
 SIGNATURE_BYTES = 16  # bytes that are read to recognize a file's type
@@ -52,7 +53,7 @@ FrameCallback = Callable[[float, UInt8[np.ndarray, "h w 3"]], None]
 class VideoFileInfo:
     """A file's properties, measured from its frames and not its header: displayed size, duration, and mean frame rate.
 
-    An image lasts 0 seconds. `misstated_seconds` is the duration that the header claims, if that is wrong; else None.
+    An image lasts 0 seconds. If the header states a wrong duration, `misstated_seconds` is that duration; else it is None.
     """
 
     width: int

@@ -14,10 +14,10 @@ from aiprod_components.miniature.vocabulary import impossible_backgrounds, impos
 from aiprod_components.words import words_in
 
 # An example prompt and a sentence about the model, for each language.
-# `aiprod/training/miniature/playground_greetings.py` generates this file.
+# `aiprod/training/miniature/playground_greetings.py` generates examples.json.
 EXAMPLES = Path(__file__).with_name("examples.json")
-MODEL_FOR_SCENES = "wan2.2-5b"  # the full-size model that warnings recommend for other subjects
-MODEL_FOR_FOOTAGE = "ltx2.3"  # the one that they recommend for input videos
+MODEL_FOR_SCENES = "wan2.2-5b"  # the full-size model that warnings recommend for what the demo model cannot draw
+MODEL_FOR_FOOTAGE = "ltx2.3"  # the full-size model that warnings recommend for requests with an input video
 MAX_LISTED_WORDS = 12  # max number of unknown words that a warning lists
 
 
@@ -41,12 +41,13 @@ def warn_of_prompts(prompts: Sequence[str], *, loras: Iterable[str] = ()) -> str
     # Phrases such as "red background", which ask for a colour that only objects can have.
     bad_backgrounds = {prompt: list(impossible_backgrounds(prompt)) for prompt in prompts}
     parsed = {prompt: read_prompt(prompt) for prompt in prompts}  # once, since finding the language may try a hundred lexicons
+    # The unknown words and the bad backgrounds. The keys are case-folded, so that each word is listed once.
     found = {
         word.casefold(): word for prompt in prompts for word in (*unknown_words(prompt, parsed[prompt].language), *bad_backgrounds[prompt])
     }
     unknown = [word for folded, word in found.items() if folded not in lora_words]
     problems = []
-    # Those phrases are removed here, so that their colour does not count as a second object's.
+    # Remove the bad backgrounds from each prompt. Otherwise the "red" of "red background" would count as a second colour.
     without_backgrounds = (reduce(lambda text, ground: text.replace(ground, ""), bad_backgrounds[prompt], prompt) for prompt in prompts)
     if any((parsed.get(text) or read_prompt(text)).has_several for text in without_backgrounds):
         problems.append("cannot draw two things, nor a second colour")

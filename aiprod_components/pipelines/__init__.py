@@ -1,8 +1,8 @@
 """Choose the pipeline for a request, fill in the model's defaults, and validate its fields.
 
-A pipeline is a subclass of `VideoRequest` whose `record` method builds a plan. Each has a module here and an entry in
-`PIPELINES`; `ti2vid_two_stages.py` is a good start. `request/` holds the pipelines' common fields and checks, and
-`features/` what several pipelines offer, such as long videos and drafts.
+A pipeline is a subclass of `VideoRequest` whose `record` method builds a plan. Each pipeline has a module here and
+an entry in `PIPELINES`. Read `ti2vid_two_stages.py` first. `request/` holds the pipelines' common fields and checks.
+`features/` holds what several pipelines offer, such as long videos and drafts.
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -46,8 +46,8 @@ PIPELINES: dict[str, type[VideoRequest]] = {
     "remote": Remote,
     "optical_flow": OpticalFlow,
 }
-# If a request names no pipeline, the first of these fields that it has selects one, unless the default pipeline takes
-# that field.
+# If a request names no pipeline, its fields select one: a request with `keyframes` gets "keyframe_interpolation".
+# The first matching entry wins. A field selects nothing if the family's default pipeline accepts that field too.
 PIPELINE_BY_FIELD: dict[str, str] = {
     "sound": "audio_to_video",
     "from_seconds": "retake",
@@ -63,7 +63,8 @@ REQUIRED_MEDIA = {
     **dict.fromkeys(("ic_lora", "retake", "optical_flow"), "a video"),
 }
 SCHEDULE_FIELDS = {"num_inference_steps", "scheduler", "flow_shift"}  # the fields that `sigmas` replaces
-# A default for one of these keys is dropped if a LoRA or the request sets any of the fields listed for that key.
+# Defaults that give way to other fields. For example, a model's default `sigmas` are dropped if the request or a LoRA
+# sets `scheduler`.
 DEFAULT_OVERRIDDEN_BY: dict[str, set[str]] = {"sigmas": SCHEDULE_FIELDS, "guidance_scale_2": {"guidance_scale"}}
 
 

@@ -1,4 +1,7 @@
-"""Answer the calls that an ingress gets from the front, our layer in Serve's proxies: look up tenants, read files, count refusals."""
+"""Answer the calls that the front makes to an ingress replica: look up tenants, read files, and count refused requests.
+
+The front (`front/`) is our code inside Serve's proxies. It does admission control and serves large downloads.
+"""
 
 from collections.abc import Mapping, Sequence
 from functools import partial
@@ -22,7 +25,8 @@ class FrontCalls:
 
     async def find_tenants(self, keys: Sequence[str]) -> Sequence[str | None]:
         """Return the tenant of each API key, or None for an invalid key."""
-        # A server without keys has one tenant. Skip the database, unless a key has the format of a real one.
+        # A server that requires no API keys has one tenant, so the database is not needed.
+        # A key that looks like a real API key (`SECRET`) is looked up all the same.
         if not self._needs_keys and not any(map(SECRET.fullmatch, keys)):
             return [LOCAL_TENANT] * len(keys)
         return await in_database_thread(self._storage.keys.find_tenants, keys)

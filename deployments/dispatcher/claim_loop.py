@@ -2,7 +2,9 @@
 
 A slot is the capacity to run one job. A dispatcher claims only as many jobs as it has free slots, and only jobs
 whose stages are available. The other jobs wait in the database.
-Each job class and each model family has its own slots, so a family whose stages do not respond blocks no other.
+
+Each model family has its own slots, so a family whose stages do not respond blocks no other family.
+The two job classes, interactive and batch, also have separate slots.
 """
 
 import asyncio
@@ -25,9 +27,8 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-# How long the next poll waits for the claims of the previous poll to commit. Fair order depends on the costs that
-# those claims charge to their tenants. After this time, polling continues without the tenants whose claims have not
-# committed.
+# How long the next poll waits for the previous poll's claims to commit. A claim charges the job's cost to its tenant,
+# and fair order depends on these charges. After this time, polling goes on and skips the tenants with uncommitted claims.
 COMMIT_WAIT_SECONDS = 0.2
 REMINDER_SECONDS = 60.0  # interval between log reminders that the queue is paused, since a pause outlasts restarts
 
@@ -35,8 +36,10 @@ REMINDER_SECONDS = 60.0  # interval between log reminders that the queue is paus
 class ClaimLoop:
     """Claims the jobs of one dispatcher, whose name is `owner`.
 
-    `stages` returns which stages are available now. `begin` is called with each claimed job.
-    `on_unfinished_batch` is called when a poll finds an unfinished batch.
+    - `stages` returns which stages are available now.
+    - `begin` is called with each claimed job.
+    - `on_unfinished_batch` is called when a poll finds an unfinished batch (a file of many requests), so that the
+      dispatcher goes on turning the batch's lines into jobs.
     """
 
     def __init__(
@@ -50,6 +53,7 @@ class ClaimLoop:
         on_unfinished_batch: Callable[[], None],
     ) -> None:
         self.config = DispatcherConfig()
+        # Receives the database's notification that a job has been queued.
         self.listener = Listener(storage.database, QUEUED, lambda payload: self.expect_jobs())
         self.running_claims: dict[asyncio.Task[bool], TenantTurn] = {}  # the running claim transactions, each for one tenant's jobs
         self._owner = owner

@@ -1,7 +1,10 @@
 """Record the locations in the artifact store where a crash could leave orphaned files, so that they can be cleaned up safely.
 
-A location is a key or a key prefix. It is noted in the table `leftovers` in two cases: before a file is written whose
-database row does not exist yet, and when a row is deleted whose file still exists or may still be written.
+A location is a key or a key prefix. A file is an orphan if no row of the database refers to it.
+A location is noted in the table `leftovers` in two cases:
+
+- A file is about to be written, and its row does not exist yet.
+- A row is deleted, and its file still exists or may still be written.
 
 The hourly cleanup deletes orphans only at noted locations. Any other unknown file may be the user's own, or may belong
 to a job that is newer than a restored backup of the database.
@@ -28,7 +31,7 @@ class Leftovers:
     def note(self, locations: Collection[str]) -> None:
         """Note keys or prefixes, in the caller's transaction if it has one."""
         if locations:
-            with self._database.write(durable=False) as connection:
+            with self._database.write(durable=False) as connection:  # SQLite commits without waiting for the disk
                 # Sorted, so that two transactions lock the rows in the same order and cannot deadlock.
                 NOTE(connection, [{"location": location} for location in sorted(set(locations))])
 

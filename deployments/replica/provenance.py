@@ -37,18 +37,20 @@ class Signer:
 
     def __init__(self, certificate: Path, key: Path) -> None:
         self._certificate = certificate
-        chain = _read(certificate, "certificate")
-        secret = _read(key, "key")
-        # Check that the chain is in order, and that the key belongs to its first certificate.
-        first_certificate = _check_chain(chain, certificate)
-        private_key = _parse_private_key(secret, key)
+        chain_pem = _read(certificate, "certificate")
+        key_pem = _read(key, "key")
+        # Check that the chain is in order, and that the key belongs to the chain's first certificate.
+        first_certificate = _check_chain(chain_pem, certificate)
+        private_key = _parse_private_key(key_pem, key)
         algorithm = _check_pair(first_certificate, private_key, at=f"provenance: {certificate} and {key}")
         try:
-            signer = c2pa.Signer.from_info(c2pa.C2paSignerInfo(algorithm, chain, secret, None))
+            timestamp_url = None  # no timestamp authority
+            signer = c2pa.Signer.from_info(c2pa.C2paSignerInfo(algorithm, chain_pem, key_pem, timestamp_url))
             self._context = c2pa.Context.from_dict(SETTINGS, signer=signer)
-            # C2PA checks a certificate only when it signs. Sign a tiny image now, so that the first video does not
-            # find the error.
-            self._signed(_small_image(), "image/png", Publish("", "test", "none", "none"))
+            # C2PA checks a certificate only when it signs. Sign a tiny image now, so that a bad certificate is
+            # reported before the first video is made.
+            dummy_details = Publish("", "test", "none", "none")  # prefix, title, family and pipeline
+            self._signed(_small_image(), "image/png", dummy_details)
         except c2pa.C2paError as error:
             raise ConfigError(
                 f"provenance: C2PA does not sign with {certificate} ({error}); its key usage must be digital signature, and its extended "
@@ -56,7 +58,10 @@ class Signer:
             ) from error
 
     def sign(self, data: bytes, media_type: str, to: Publish) -> bytes:
-        """Return the file with its manifest, about 3 kB longer. Raises ConfigError, for instance when the certificate has expired."""
+        """Return the file with its manifest, about 3 kB longer. `to` has the manifest's title, model and pipeline.
+
+        Raises ConfigError, for instance when the certificate has expired.
+        """
         try:
             return self._signed(data, media_type, to)
         except c2pa.C2paError as error:

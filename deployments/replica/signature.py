@@ -1,4 +1,8 @@
-"""Sign a finished video with the operator's certificate. The C2PA library is optional, so it is imported on first use."""
+"""Sign a finished video with the operator's certificate, to state which model made it (its "provenance").
+
+`provenance.py` does the signing, with the optional C2PA library. This module imports `provenance.py` only on first
+use, so that a replica that signs nothing does not need the library.
+"""
 
 from functools import lru_cache
 from pathlib import Path

@@ -46,7 +46,8 @@ from deployments.telemetry.logs import logger
 log = logger(__name__)
 
 BULK_SECONDS = 30.0  # database timeout for cancelling or retrying one page of jobs
-READ_LOG_RATE = RateLimitItemPerMinute(1, 10)  # a repeated read is logged only once in ten minutes, since web pages poll
+# A repeated read is written to the audit log only once in 10 minutes. Web pages poll, and would flood the log.
+READ_LOG_RATE = RateLimitItemPerMinute(1, 10)
 
 
 class OperatorService:
@@ -66,10 +67,10 @@ class OperatorService:
         self._dispatchers = dispatchers
         self._positions = positions
         self._names = names
-        self._oversight = Oversight(storage.database)
+        self._oversight = Oversight(storage.database)  # reads and pauses the queue of all tenants
         self._bulk = BulkChanges(storage.database, storage.jobs, storage.batches)
-        self._acts = storage.audit_log
-        self._logged_reads = FixedWindowRateLimiter(MemoryStorage())
+        self._acts = storage.audit_log  # an "act" is an entry of the audit log
+        self._logged_reads = FixedWindowRateLimiter(MemoryStorage())  # enforces READ_LOG_RATE
 
     async def list_jobs(self, query: ListFields, *, caller: Caller) -> Page[OperatorJob]:
         selection = self._select(query)

@@ -30,6 +30,7 @@ Namespace = Annotated[str, typer.Option("--namespace", "-n", help="The namespace
 Name = Annotated[str, typer.Option(help="The name of the RayService.")]
 Source = Annotated[str, typer.Argument(metavar="OVERLAY", help="A kustomize folder, a file, or - for stdin.", show_default=False)]
 DefaultNamespace = Annotated[str, typer.Option("--namespace", "-n", help="For manifests that name no namespace.")]
+# The help of the argument `variables` of the command `secret`, which copies them into the Secret.
 VARIABLES_HELP = "Environment variables to copy into it, such as PGPASSWORD or HF_TOKEN."
 
 k8s.command()(init)
@@ -46,7 +47,8 @@ def secret(
 ) -> None:
     """Create or complete an overlay's Secret.
 
-    It generates, once, the pepper (the secret with which API keys are hashed) and the passwords of the stores of --trial-stores.
+    It generates the pepper, which is the secret with which API keys are hashed. If the overlay was made with
+    --trial-stores, it also generates the passwords of those stores. Each value is generated only once.
     """
     from aiprod.kubernetes.cluster.api_server import ApiServer, KubernetesError
     from aiprod.kubernetes.cluster.manifests import read_manifests
@@ -54,6 +56,7 @@ def secret(
     from aiprod.kubernetes.cluster.variables import record_first_digests
 
     given = {name: os.environ.get(name, "") for name in variables or ()}
+    # A user may have typed NAME=VALUE. The error shows only NAME, because the value may be a secret.
     if unset := ", ".join(name.partition("=")[0] for name in given if not given[name]):
         way_out = "export each variable, and give only its name"
         raise InvalidRequestError(f"the environment has no {unset}; {way_out}", field="variables")
@@ -61,7 +64,8 @@ def secret(
     server = ApiServer(context, warn=exits.warn)
     # Before the Secret changes, record hashes of the values that the running pods have, so that `apply` can detect the change.
     for service in (each for each in manifests if each.kind == "RayService"):
-        with suppress(KubernetesError):  # writing the Secret needs neither KubeRay nor rights to its kinds
+        # Ignore errors: the Secret can be written even without KubeRay, or without the right to access RayServices.
+        with suppress(KubernetesError):
             record_first_digests(server, namespace=service.namespace, name=service.name)
     outcomes = write_secret(server, manifests, given)
     if as_json:

@@ -29,9 +29,11 @@ Ids = Annotated[
     list[str] | None,
     typer.Argument(metavar="[ID]...", help=f"Only these jobs: the id of each, {ID_HELP}.", show_default=False),
 ]
+# --all confirms that a command is meant for every job.
 All = Annotated[bool, typer.Option("--all", help="Needed if no ID and no filter is given.")]
 DryRun = Annotated[bool, typer.Option("--dry-run", help="Count the jobs, and change nothing.")]
 Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask in a terminal.")]
+# --limit and --after page through a table of jobs or of audit log entries. Each line of the table has an id.
 Limit = Annotated[int, typer.Option(min=1, max=100, help="How many lines.")]
 After = Annotated[str | None, typer.Option(metavar="ID", help="Begin after this line.")]
 
@@ -54,10 +56,12 @@ def show_status(server: ServerUrl = None, as_json: AsJson = False) -> None:
         print_json(status)
         return
     typer.echo(_describe_state(status))
-    # Print one table for the tenants and one for the failures, unless it is empty.
+    # Print one table for the tenants and one for the failures. Skip an empty table.
     for rows in filter(None, (status["tenants"], status["failures"])):
         typer.echo()
-        print_rows(list(rows[0]), [[_cell(name, value) for name, value in row.items()] for row in rows])
+        column_names = list(rows[0])
+        cells = [[_cell(name, value) for name, value in row.items()] for row in rows]
+        print_rows(column_names, cells)
 
 
 @operator.command("jobs")

@@ -21,7 +21,8 @@ from aiprod_components.errors import AiprodError
 COSTS = "costs"  # each stage's time and memory
 REFUSALS = "refusals"  # the reasons why no video at all fits on the GPU
 WARNINGS = "warnings"  # the reasons why the default video does not fit
-FAILURE = "failure"  # the key under which the findings say why the costs could not be computed
+
+FAILURE = "failure"  # not a subject: the key of the error message in the findings, if the costs cannot be computed
 
 
 @contextmanager
@@ -31,16 +32,17 @@ def start_rehearsal(
     *,
     is_urgent: bool,
 ) -> Iterator[Callable[[], dict[str, Any]]]:
-    """Start the child, and yield a function that waits for its findings. They are empty if the child fails.
+    """Start the child, and yield a function that waits for its findings. The findings are empty if the child fails.
 
-    `question` has the inputs, such as the families' args and the GPUs. Unless `is_urgent`, the child runs at the lowest priority.
+    `question` has the child's inputs, such as the GPUs and each family's `args` from the serve config.
+    If `is_urgent` is false, the child runs at the lowest CPU priority.
     """
     with TemporaryFile("w+") as file:
         json.dump({"subject": subject, "is_urgent": is_urgent, **question}, file)
         file.seek(0)
         child = subprocess.Popen(
-            [sys.executable, "-P", "-m", __name__],
-            env=child_environment() | {"CUDA_VISIBLE_DEVICES": ""},  # it must not use the GPU memory that it plans
+            [sys.executable, "-P", "-m", __name__],  # -P: import nothing from the current folder
+            env=child_environment() | {"CUDA_VISIBLE_DEVICES": ""},  # the child must not take GPU memory from the stages
             stdin=file,
             stdout=subprocess.PIPE,
             stderr=subprocess.DEVNULL,
@@ -58,7 +60,7 @@ def start_rehearsal(
 
 
 def typical_requests(models: Sequence[Mapping[str, Any]], request: Mapping[str, Any]) -> list[tuple[dict[str, Any], float]]:
-    """Return the typical request for each model, all with the same weight in the traffic."""
+    """Return a (request, relative frequency) pair for each model. All models get `request`, and equally often."""
     return [({"model": args["name"], **request}, 1) for args in models]
 
 

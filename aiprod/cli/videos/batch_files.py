@@ -18,15 +18,18 @@ BACKUP_FOLDER = ".replaced"  # the subfolder for backups of replaced files that 
 class WrittenFiles:
     """Tracks the files that `aiprod batch` has written into a folder, and replaces only those.
 
-    `inputs` are the batch's own input files, which are never replaced. `listed` are the file names that the folder's results
-    journal records. Releases before 0.5.0 stored no checksums, so a listed file without one may have been edited: it is
-    replaced, but a copy is kept in the subfolder BACKUP_FOLDER.
+    - `inputs`: the batch's own input files. They are never replaced.
+    - `listed`: the names of the output files that earlier runs recorded among their results.
+
+    A file in `listed` has no checksum if a release before 0.5.0 wrote it. The user may have edited such a file,
+    so it is copied to BACKUP_FOLDER before it is replaced.
     """
 
     def __init__(self, folder: Path, *, listed: Collection[str], inputs: Iterable[Path]) -> None:
         self._folder = folder
         self._listed = listed
-        self._inputs = {_identity(path) for path in inputs} - {None}  # device and inode numbers
+        # The device and inode number of each input. `_identity` returns None for a missing file.
+        self._inputs = {_identity(path) for path in inputs} - {None}
         self._checksums = defaultdict[str, set[str]](set)  # every checksum that was written, by file name
         for line in read_journal(folder / CHECKSUMS_FILE):
             self._checksums[line["file"]].add(line["sha256"])

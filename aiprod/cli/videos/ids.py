@@ -1,4 +1,7 @@
-"""Resolve an id that a user typed: a whole id, a unique prefix of one, or `last`. The leading `video_` is optional."""
+"""Resolve an id that a user typed: a whole id, a unique prefix of an id, or `last` for the newest.
+
+An id begins with its kind, such as `video_` or `batch_`, which the user may leave out. A job has the id of its video.
+"""
 
 import re
 from collections.abc import Iterable, Iterator
@@ -10,10 +13,10 @@ from aiprod_client.operator_api import JobFilter
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.names import LAST, find_id, id_prefix_of
 
-# Continues the help text of each id argument, as in "The video's id, or its beginning, ...".
+# The end of the help text of every id argument. Commands use it as in f"The video's id, {ID_HELP}."
 ID_HELP = "or its beginning, or `last` for the newest"
 PAGE_SIZE = 100  # ids fetched per request
-ALL_JOBS = JobFilter()
+ALL_JOBS = JobFilter()  # an empty filter, which matches every job
 
 
 def expand_id(typed: str, ids: Iterable[str], *, kind: str) -> str:
@@ -37,7 +40,10 @@ def expand_video_id(client: Client, typed: str, *, of_any_tenant: bool = False) 
 
 
 def expand_job_id(client: Client, typed: str, where: JobFilter = ALL_JOBS) -> str:
-    """Return the id of any tenant's job; `last` is the newest that matches `where`. Raises InvalidRequestError."""
+    """Expand the id of any tenant's job, for an operator. `last` is the newest job that matches the filter `where`.
+
+    Unlike `expand_video_id`, this raises InvalidRequestError if a prefix matches no job.
+    """
     found = _as_full_id(typed, kind="video") or find_id(typed, _all_video_ids(client, typed, where), kind="video")
     if found is None:
         error = "there is no job to be the `last`" if typed == LAST else f"no job's id begins with {shown(typed)}"

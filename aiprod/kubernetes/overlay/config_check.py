@@ -21,7 +21,7 @@ from deployments.config.serve_config import load_config, read_config
 from deployments.config.view import Deployment, ServeConfig
 from deployments.head.unplaced import matches, selector_values
 
-OWN_DISK_GB = 20  # the size limit of a worker pod's /tmp, as set in worker.yaml
+OWN_DISK_GB = 20  # how much a worker pod may write to its own disk: the size limit of /tmp in worker.yaml
 
 Warn = Callable[[str], None]
 
@@ -32,15 +32,16 @@ class WorkerGroup:
 
     name: str
     labels: Mapping[str, str]  # its Ray labels, which a deployment's selector is matched against
-    pods: float  # the most pods that it may have
-    resources: Mapping[str, float]  # of each pod, as Ray counts them: CPU and GPU
-    has_database: bool  # whether its pods are API pods, which get the database's credentials
+    pods: float  # its max number of pods; infinite if it has no limit
+    resources: Mapping[str, float]  # each pod's amounts of "CPU" and "GPU", as Ray counts them
+    has_database: bool  # whether its pods get the database's credentials, as the pods that run the API do
     container: Object  # the spec of Ray's container
 
     def is_selected(self, selector: Mapping[str, str]) -> bool:
-        """Return whether a label selector may match this group. Ray's own labels are ignored: it sets them when a node starts."""
-        ours = [key for key in selector if not key.startswith("ray.io/")]
-        return all(matches(self.labels.get(key), selector[key]) for key in ours)
+        """Return whether a label selector may match this group."""
+        # Ray sets its own labels (ray.io/...) only when a node starts, so they cannot be checked here.
+        checkable_keys = [key for key in selector if not key.startswith("ray.io/")]
+        return all(matches(self.labels.get(key), selector[key]) for key in checkable_keys)
 
 
 @dataclass(frozen=True)
@@ -48,7 +49,7 @@ class Demand:
     """The resources that a deployment needs to start, and the worker groups that its selector matches."""
 
     name: str  # the deployment's name in messages
-    per_node: float  # max replicas on one node
+    per_node: float  # max replicas on one Ray node, which is a pod; infinite if there is no limit
     needs: Mapping[str, float]  # the resources of one replica
     replicas: int  # how many replicas it starts with
     selector: Mapping[str, str]
@@ -56,12 +57,12 @@ class Demand:
 
     def capacity_in(self, group: WorkerGroup) -> float:
         """Return how many of this deployment's replicas a group could hold if it ran nothing else."""
-        # Each resource limits the replicas per pod. EPSILON is a tolerance for rounding errors.
+        # Collect the limits on the replicas per pod: `per_node`, and one for each resource. EPSILON absorbs rounding errors.
         counts = [self.per_node]
         for name, amount in self.needs.items():
             if name not in group.resources:
                 continue
-            if name == "GPU" and amount < 1:  # a fraction cannot span two GPUs
+            if name == "GPU" and amount < 1:  # a replica's fraction of a GPU cannot be split over two GPUs
                 counts.append(group.resources[name] * math.floor(1 / amount + EPSILON))
             else:
                 counts.append(math.floor(group.resources[name] / amount + EPSILON))

@@ -40,7 +40,8 @@ from aiprod_components.files.tables import read_table
 from aiprod_components.files.tables.records import Record, Table, find_column
 from aiprod_components.files.text_files import read_user_text
 
-# The accepted column names for each field. Other columns are ignored.
+# A dataset's table may name its columns in many ways. These are the accepted names for each field of a `Row`.
+# Unknown columns are ignored.
 COLUMNS: dict[str, tuple[str, ...]] = {
     "video": (
         *("video", "file", "file_name", "video_path", "media_path", "path", "media", "clip", "file_path", "video_file_name"),
@@ -50,29 +51,27 @@ COLUMNS: dict[str, tuple[str, ...]] = {
     "reference": ("reference", "reference_path", "reference_video", "control", "control_path", "control_video", "control_file_name"),
     "mask": ("mask", "mask_path", "mask_video", "mask_file_name"),
 }
-# The accepted names of the columns whose cells are file names.
+# The accepted column names for the fields whose cells are file names: three from above, and `first_frame`.
 FILE_COLUMNS = {
     **{kind: COLUMNS[kind] for kind in ("video", "reference", "mask")},
     "first_frame": ("first_frame", "input_image", "reference_image", "image", "image_path", "image_file_name"),
 }
 SEVERAL_PARTS = re.compile(r"[\])]\s*,\s*[\[(]")  # matches a cell that lists several time ranges
-MAX_SHOWN_COLUMNS = 12  # max number of ignored columns that a note lists
+MAX_SHOWN_COLUMNS = 12  # max number of ignored columns that a message to the user lists
 # Columns of further captions, such as caption_2.
 NUMBERED_CAPTION = re.compile(r"(caption|prompt|text)[ _.-]?\d+", re.IGNORECASE)
 TABLE_STEMS = ("metadata", "captions", "dataset")  # a table with one of these file names lists the clips of its folder
-TEXT_TABLES = tuple(f"{name}.txt" for name in TABLE_STEMS)
+TEXT_TABLES = tuple(f"{name}.txt" for name in TABLE_STEMS)  # the .txt files that may be tables
 VIDEO_LISTS = ("videos.txt", "images.txt")  # text files with one clip's file name per line
 PROMPT_LISTS = ("prompts.txt", "prompt.txt")  # text files with one clip's caption per line
-# "reference" and "mask": subfolders whose files belong to the clip of the same name.
+# The subfolders "reference" and "mask". A file in them belongs to the clip that has the same name.
 COMPANION_FOLDERS = tuple(kind.name for kind in COMPANIONS)
-# A reason for leaving a clip out.
+# The reason for leaving out a generated video without a caption. In messages it follows the clip's name.
 GENERATED_REASON = "was made by `aiprod generate`; to train on it, give it a .txt, or name this file to `aiprod data caption`"
-UNTRANSLATED_NOTE = "its translations are left out"  # begins the note on a clip whose translations cannot be used
-INTENDED_REASONS = {
-    GENERATED_REASON,
-    HELD_OUT_REASON,
-    REGULARIZATION_REASON,
-}  # reasons for leaving a clip out that are not the user's mistake
+# The beginning of an entry in `Row.notes`, for a clip whose translated captions cannot be used.
+UNTRANSLATED_NOTE = "its translations are left out"
+# The reasons for leaving a clip out that are not the user's mistake.
+INTENDED_REASONS = {GENERATED_REASON, HELD_OUT_REASON, REGULARIZATION_REASON}
 # Characters that are removed from captions: terminal colour codes, control characters, and lone surrogates.
 UNPRINTABLE = re.compile(r"\x1b\[[\d;]*m|[\x00-\x08\x0e-\x1b\x7f-\x84\x86-\x9f\ud800-\udfff]")
 

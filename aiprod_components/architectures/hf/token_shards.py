@@ -1,6 +1,7 @@
 """Implement Ulysses sequence parallelism (https://arxiv.org/abs/2309.14509), which shards a forward pass's tokens among ranks.
 
-For attention, the ranks exchange their shards, so that each has all tokens for some of the heads. Shards may differ by one token.
+For attention, the ranks exchange their shards, so that each rank has all tokens for some of the heads.
+The lengths of the shards may differ by one token.
 """
 
 from collections.abc import Callable
@@ -17,7 +18,7 @@ from aiprod_components.kernels.graphs import depend_on, outside_graphs
 from aiprod_components.stages.distributed.rank_votes import all_to_all
 from aiprod_components.stages.distributed.subgroups import computing_subgroup
 
-Rotation = tuple[Tensor, Tensor]  # cosines and sines
+Rotation = tuple[Tensor, Tensor]  # the cosines and sines of the rotary position embedding (RoPE)
 
 
 @dataclass
@@ -38,7 +39,7 @@ class Shards:
 
     def divide(self, tokens: int) -> None:
         """Begin a pass, and divide its tokens evenly. Raises InvalidRequestError when there are fewer tokens than ranks."""
-        # A pass may run on only some of the replica's ranks.
+        # A pass may run on only some of the replica's ranks, a "subgroup". The tokens are then divided among those ranks.
         if (subgroup := computing_subgroup()) is not None:
             self.group = subgroup.group
             subgroup.exchanges.begin_pass()
@@ -46,7 +47,7 @@ class Shards:
             raise InvalidRequestError(f"{tokens} tokens are too few for {self.ranks} ranks to share; ask for a larger or a longer video")
         per_rank, remainder = divmod(tokens, self.ranks)
         self.sizes = [per_rank + (rank < remainder) for rank in range(self.ranks)]
-        # CUDA graphs are valid only for this group and these shard sizes.
+        # A captured CUDA graph is valid only for one group and its shard sizes, so add both to the graphs' key.
         depend_on((id(self.group), *self.sizes))
 
     def of(self, whole: Tensor, *, dim: int) -> Tensor:
@@ -58,7 +59,10 @@ class Shards:
         return whole.chunk(self.ranks, dim=2)[self.group.rank()]
 
     def over_all_tokens(self, attend: Callable[..., Tensor], *parts: Tensor) -> Tensor:
-        """Call an attention with this rank's heads of all tokens, and return the result for this rank's tokens."""
+        """Call `attend` with this rank's heads of all tokens, and return the result for this rank's tokens.
+
+        `parts` are the queries, keys and values of this rank's tokens.
+        """
         if self.ranks == 1:
             return attend(*parts)
         # Queries, keys and values are exchanged as one tensor.

@@ -1,9 +1,11 @@
 """Check a diffusers folder of LTX-2 and find out its version, variant and licence.
 
-Only configs and the headers of weight files are read, because this runs whenever a config is checked or a replica
-starts. Files that diffusers would not load are ignored: a folder may hold weights in other formats. The names of the
-weights are checked only when a part is loaded, because that needs diffusers, whose import takes seconds. The variant
-is either "dev" (guided) or "distilled".
+The variant is either "dev", which samples with guidance, or "distilled". A "part" is a component with its own
+subfolder, such as `vae`.
+
+The check runs whenever a config is checked or a replica starts, so it reads only configs and the headers of weight
+files. It ignores files that diffusers would not load, since a folder may also hold weights in other formats.
+The names of a part's tensors are checked later, when the part is loaded. That needs diffusers, whose import takes seconds.
 """
 
 import re
@@ -21,7 +23,7 @@ TEMPORAL_UPSAMPLER_FOLDER = "temporal_latent_upsampler"  # the subfolder of the 
 DEFAULT_BLOCK_COUNT = 48  # the number of transformer blocks, if the config does not state it
 BLOCK_PREFIX = re.compile(r"transformer_blocks\.(\d+)\.")  # the prefix of a block's weight names
 
-# The classes that can load each part, each with its library as in model_index.json.
+# The classes that can load each part, as (library, class) pairs like those in model_index.json.
 CLASSES: dict[str, tuple[tuple[str, str], ...]] = {
     "text_encoder": (("transformers", "Gemma3ForConditionalGeneration"), ("transformers", "Gemma4UnifiedForConditionalGeneration")),
     "connectors": (("ltx2", "LTX2TextConnectors"),),
@@ -33,7 +35,7 @@ CLASSES: dict[str, tuple[tuple[str, str], ...]] = {
 }
 PARTS = ("scheduler", "tokenizer", *CLASSES)
 OPTIONAL_PARTS = ("latent_upsampler",)  # LTX-2.3 is published without it
-# The extra files that two-stage pipelines need, each with a note on when it is needed.
+# The extra files that two-stage pipelines need. Each value is appended to the file's name in the error message.
 REFINING_FILES = {"latent_upsampler": "", "loras/distilled.safetensors": " (for a guided checkpoint)"}
 
 
@@ -42,9 +44,10 @@ class Version:
     """What differs between versions of LTX-2.
 
     - `skipped_block`: the block that skip guidance (STG) leaves out.
-    - `image_crf`: the CRF at which conditioning images were compressed in training.
-    - `cross_timestep`: whether, in the attention between video and audio, each is modulated by the other's noise level.
-    - `upsampler`, `distilled_lora`: where these parts are published, since a folder may lack them.
+    - `image_crf`: the video codec's quality setting (CRF) at which conditioning images were compressed in training.
+    - `cross_timestep`: whether the attention between video and audio modulates the video by the audio's noise level,
+      and the audio by the video's.
+    - `upsampler`, `distilled_lora`: where the upsampler and the distilled LoRA are published. A folder may lack them.
     """
 
     name: str

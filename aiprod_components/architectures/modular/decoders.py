@@ -25,11 +25,12 @@ from aiprod_components.tensors import TensorTree, Waveform
 
 
 class TileDecoder:
-    """The VAE on one rank."""
+    """Holds one rank's copy of the VAE, and decodes tiles with it. A tile is a rectangular piece of a video's latents."""
 
     def __init__(self, family: ModularFamily, device: torch.device) -> None:
         self.networks = load_networks(family, "vae_decoder", device=device)
-        self._at_once = 1 if family.options.reference else TILES_PER_BATCH  # tiles per batch
+        # Tiles per batch. The option `reference` turns optimizations off, and so decodes one tile at a time.
+        self._at_once = 1 if family.options.reference else TILES_PER_BATCH
         self._group: dist.ProcessGroup | None = None
 
     def share(self, group: dist.ProcessGroup) -> None:
@@ -37,11 +38,13 @@ class TileDecoder:
         self._group = group
 
     def decode_shard(self, tiles: Float[Tensor, "N C T h w"]) -> list[Tensor]:
-        """Decode this rank's tiles. Rank 0 returns those of all ranks."""
+        """Decode this rank's share of `tiles`. Rank 0 returns the decoded tiles of all ranks, and other ranks return none."""
         if (group := self._group) is None:
             return decode_in_batches(self.networks["vae"], tiles, at_once=self._at_once)
+        # The tiles are dealt out round-robin: with 2 ranks, rank 0 decodes tiles 0, 2, 4 and so on.
         own = decode_in_batches(self.networks["vae"], tiles[group.rank() :: group.size()], at_once=self._at_once)
         owners = [number % group.size() for number in range(len(tiles))]
+        # `like` gives the number of dimensions, the dtype and the device. A rank without tiles takes them from the input.
         return gather_tiles(own, owners, like=own[0] if own else tiles, group=group)
 
 

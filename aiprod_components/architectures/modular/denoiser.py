@@ -1,8 +1,10 @@
-"""Run the denoiser stage of a modular pipeline: the blocks before its loop, then one `loop_step` at a time, then the blocks after it.
+"""Run the denoiser stage of a modular diffusers pipeline, one sampler step at a time.
 
-A "block" here is a step of the diffusers pipeline, not a transformer block. The blocks before the loop draw noise and
-arrange tokens. They run on the CPU while a call is prepared. `loops.py` describes each model's loop, and `step.py`
-takes its steps on each rank.
+Such a pipeline is a sequence of "blocks", which are not transformer blocks. One block is the denoising loop.
+The blocks before the loop draw noise and arrange tokens. They run on the CPU while a call is prepared.
+The loop then runs one `loop_step` at a time, and the blocks after the loop come last.
+
+`loops.py` describes each model's loop, and `step.py` computes a sampler step on each rank.
 """
 
 from collections.abc import Hashable, Sequence
@@ -32,7 +34,9 @@ from aiprod_components.stages.prepared_sampling import PreparedSampling, Prepare
 from aiprod_components.stages.tiny_decoder import load_tiny_decoder
 from aiprod_components.tensors import TensorTree
 
-PREVIEW_SIDE_LATENTS = 8  # side, in latents, of the images to which the preview's colour map is fitted (see `hf/preview.py`)
+# Previews can use a linear map from latents to colours, which is fitted to a few test images (`hf/preview.py`).
+# This is the width and height of those images in latent space.
+PREVIEW_SIDE_LATENTS = 8
 
 
 @dataclass(frozen=True)
@@ -43,7 +47,7 @@ class LoopSetup:
     - `values`: the values that these blocks read.
     - `groups`: diffusers' `kwargs_mapping`, which groups the names of values that a block takes together.
     - `schedulers`: the schedulers before the first step.
-    - `generator`: the generator's state after the initial noise.
+    - `generator`: the state of the random generator after it has drawn the initial noise.
     """
 
     loop: Any
@@ -57,7 +61,8 @@ class LoopSetup:
 class ModularDenoiser(SamplerOnRanks, PreparesSampling):
     """The denoiser stage, which runs on one GPU or on several ranks."""
 
-    starts_with_latents = True  # so a warm-up can finish a state without steps
+    # `start` already creates the latents. So a warm-up can learn the result's shape without running sampler steps.
+    starts_with_latents = True
     _family: ModularFamily
 
     def __init__(self, family: ModularFamily, *, device: torch.device, ranks: Ranks | None = None) -> None:
@@ -73,8 +78,8 @@ class ModularDenoiser(SamplerOnRanks, PreparesSampling):
         # Stand-ins without weights for the networks, so that the blocks before the loop can run on the CPU.
         self._weightless = {name: weightless_network(family, name) for name in family.networks_of("denoiser")}
         self._stepper: Stepper = self._build_on_ranks(partial(Stepper, family), ranks, device=device)
-        # Sizes for the estimate of a call's working memory: per token, and of offloaded weights while they are on the
-        # GPU.
+        # Two sizes for estimating a call's working memory: the bytes per token, and the bytes of offloaded weights
+        # that are on the GPU only while the stage computes.
         self._token_bytes = round(family.kind.memory_factor * count_token_bytes([self._stepper.transformer]))
         self._incoming_weight_bytes = arriving_bytes(family, "denoiser")
 

@@ -1,4 +1,4 @@
-"""Prevent and detect overlapping jobs on a remote server that can mix up the results of concurrent jobs.
+"""Make sure that a job runs alone on a remote server, because some servers mix up the results of concurrent jobs.
 
 The checks use the server's own job list, since that also shows the jobs of cancelled calls, dead replicas and other
 clients. A job is started only when all listed jobs have ended. Two replicas, such as an old one and its replacement,
@@ -25,20 +25,21 @@ class Overlaps:
 
     def __init__(self, client: EngineClient) -> None:
         self._client = client
-        self._checked: dict[str, set[str]] = {}  # by server: ids of the last job known to have run alone, and of earlier jobs
+        # For each server: the id of the last job that is known to have run alone, and the ids listed before that job.
+        self._checked: dict[str, set[str]] = {}
         self._alone = deque[tuple[str, str]](maxlen=MAX_LISTED_JOBS)  # (server, id) of jobs known to have run alone
 
     def idle_after(self, server: str) -> str | None:
-        """Return the ids of an idle server's jobs, joined by commas, or None if it is busy or unreachable.
+        """If the server is idle, return the ids of its jobs, joined by commas. Return None if it is busy or unreachable.
 
-        `ran_alone` later checks that the new job directly follows one of these. The newest id alone would not do,
-        since that job may be deleted while the new one runs.
+        Pass the result as `after` to `is_still_idle` and `ran_alone`. `ran_alone` checks that the new job directly
+        follows one of these jobs. The newest id alone would not do, since that job may be deleted while the new job runs.
         """
         if (ids := self._ids_if_idle(server)) is None:
             return None
         if ids[-1] not in self._checked.get(server, ()):
-            # A job that starts in the second in which the last one ended would look like an overlap, so wait. The jitter keeps two replicas
-            # from sending at the same moment.
+            # The list's times are whole seconds. If the new job started in the second in which the last job ended, the
+            # two would seem to overlap, so wait. The jitter keeps two replicas from sending at the same moment.
             time.sleep(CLOCK_SECONDS * random.uniform(1, 2))
         return ",".join(ids[-MAX_LISTED_JOBS:])
 
@@ -48,16 +49,20 @@ class Overlaps:
         return ids is not None and ids[-1] in after.split(",")
 
     def ran_alone(self, server: str, id: str, *, after: str) -> bool | None:
-        """Return whether a job had its server to itself, or None if it still runs or the server is silent. `after` is from `idle_after`."""
+        """Return whether the job `id` had its server to itself. Return None if it still runs or the server does not respond.
+
+        `after` is what `idle_after` returned before the job was sent.
+        """
         if (server, id) in self._alone:
             return True
         if (jobs := self._client.list_newest(server)) is None:
             return None
         ids = [NO_JOB, *(job.id for job in jobs)]
         earlier = after.split(",")
+        # The job must directly follow one of the earlier jobs. Otherwise another job has started in between.
         if id not in ids or ids[ids.index(id) - 1] not in earlier:
             return False
-        own, *later = jobs[ids.index(id) - 1 :]
+        own, *later = jobs[ids.index(id) - 1 :]  # subtract 1: `ids` begins with NO_JOB, and `jobs` does not
         if not own.has_ended:
             return None
         ended_at = math.inf if own.completed_at is None else own.completed_at  # the end of a failed job is not listed

@@ -20,19 +20,25 @@ from aiprod_components.values import Finding
 CELLS = 32
 SAMPLED_SIDE = 256
 
-# The thresholds, each with its reason. Levels are from 0 to 255; a difference is the root mean square over all cells.
-BLACK_LEVEL = 24.0  # a frame is black if no cell is brighter; in a lit room a display shows nothing of it
-BLACK_SECONDS = 0.25  # shorter black spans count as flicker
-# Max change during a frozen span; a VAE changes a still scene by up to 1, and slow motion by 3.5 within a second.
+# The thresholds, each with its reason. Colour levels go from 0 to 255. The difference between two frames is the root
+# mean square of the differences of their cells.
+BLACK_LEVEL = 24.0  # a frame is black if no cell is brighter; such a frame looks black on a display in a lit room
+BLACK_SECONDS = 0.25  # min length of a black span; a shorter span counts as flicker
+# Max difference between the frames of a frozen span and its first frame. A VAE alone changes a still scene by up to 1.
+# Even slow motion causes a difference of 3.5 within a second.
 STILL_LEVEL = 1.5
-STILL_SECONDS = 1.0  # min length of a frozen span; a thrown object pauses for less at the top of its path
-FLICKER_LEVEL = 4.0  # the whole frame's brightness jumps by this much and back; eyes notice 1.5 % at 10 Hz
+STILL_SECONDS = 1.0  # min length of a frozen span; a thrown object seems to stand still at its peak, but not this long
+# A frame flickers if its brightness jumps by at least this much and then jumps back. This is about 1.5 % of the range,
+# which eyes notice at 10 Hz.
+FLICKER_LEVEL = 4.0
 # A cut is a change between two frames of at least CUT_LEVEL, and at least CUT_RATIO times the changes just before and
 # after it. Fast motion, by contrast, goes on over several frames.
 CUT_LEVEL = 4.0
 CUT_RATIO = 4.0
 SILENCE_LEVEL = 0.001  # root mean square of the samples, from 0 to 1: -60 dB, below the noise of a quiet room
-OTHER_IMAGE_LEVEL = 25.0  # difference between image and first frame: encoding and decoding alone cause less than 10
+# A first frame that differs more than this from the input image shows another image. Encoding and decoding alone
+# cause a difference of less than 10.
+OTHER_IMAGE_LEVEL = 25.0
 
 Cells = Float[Tensor, "h w 3"]
 Span = tuple[int, int]  # the first frame, and the one after the last

@@ -12,18 +12,18 @@ from aiprod_components.pipelines import PIPELINES, with_defaults
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.values import Footage, InputAudio, InputImage
 
-# The key under which each type of upload is stored. An upload becomes {KEY: its SHA-256, "known": its measured
-# properties}.
+# The JSON key that marks each type of upload. For example, an image is stored as
+# {"picture": its SHA-256, "known": its measured properties}.
 MEDIA: dict[str, type[InputImage | Footage | InputAudio]] = {"picture": InputImage, "footage": Footage, "sound": InputAudio}
-# Fields that a stored job may hold although its pipeline does not have them. They are then ignored when the job is
-# loaded.
+# Fields that a stored job may hold although its pipeline does not have them. Loading drops such a field.
+# Any other field that the pipeline lacks is an error.
 IGNORED_IF_INAPPLICABLE = (
     *("height", "width", "image", "first_frame_model", "loras", "camera", "double_frame_rate", "next_prompts", "extends"),
     *("enhance_prompt", "best_of", "quality_threshold", "output_format", "modality_guidance_scale", "audio_guidance"),
     "acceleration",
 )
-# Fields that are not stored while they have their defaults, so that an older server can take the job during a rolling
-# upgrade.
+# Fields that are stored only if they differ from their defaults. An older server does not know these fields.
+# Leaving them out lets that server run the job during a rolling upgrade.
 STORED_IF_USED = (
     "draft",
     "guidance_interval",

@@ -1,6 +1,6 @@
 """Send a method call from rank 0 to all other ranks.
 
-The arguments' tensors are broadcast, which is faster than pickling them. Everything else is sent as a `RankCall`.
+Tensors among the arguments are broadcast, which is faster than pickling them. Everything else is sent as a `RankCall`.
 """
 
 import io
@@ -25,8 +25,8 @@ class RankCall:
     method: str
     arguments: bytes  # pickled, with an index in place of each tensor
     tensors: tuple[tuple[torch.Size, torch.dtype], ...]  # shape and dtype of each tensor that rank 0 will broadcast
-    is_eager: bool = False  # whether compiled code must run uncompiled
-    number: int = 0  # which of the group's networks is called, if several stages share the ranks
+    is_eager: bool = False  # whether the ranks must bypass `torch.compile` for this call
+    number: int = 0  # the index of the network to call; the ranks hold several networks if several stages share them
 
 
 def pack_rank_call(

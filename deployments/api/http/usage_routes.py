@@ -1,4 +1,8 @@
-"""Define the HTTP routes that report usage, and that check the names which a client wants to use as filters."""
+"""Define the HTTP routes for usage reports.
+
+`/v1/usage` adds up the jobs of a period. `/v1/names` checks that a tenant, key, user, model or error code exists,
+before a client filters by it.
+"""
 
 import asyncio
 import json
@@ -37,7 +41,7 @@ class UsageRoutes:
     ) -> Response:
         """Check that names exist before you filter by them. A filter with an unknown name would just select nothing.
 
-        Responds with 404 if a name does not occur in your own records, or with scope `admin` in any tenant's records.
+        Responds with 404 if a name does not occur in your own records. With scope `admin`, all tenants' records are searched.
         """
         return JSONResponse(await self._names.resolve(query, caller=caller))
 

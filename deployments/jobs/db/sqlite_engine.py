@@ -28,7 +28,7 @@ CACHED_PAGES = 64  # page cache of each connection
 # Prepared statements cached per connection. A query with a list of ids is a new statement, of about 20 kB, for each length of
 # the list. So with the default of 128, memory would grow for hours.
 CACHED_STATEMENTS = 32
-LOG_PAGES = 1000  # SQLite's default size of the write-ahead log, after which it reuses the log
+LOG_PAGES = 1000  # SQLite's default: once the write-ahead log has this many pages, it is checkpointed and reused
 LOG_FRACTION = 0.05  # on a small disk, the write-ahead log is limited to this fraction of the disk
 MOUNTS = Path("/proc/self/mounts")
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
@@ -49,17 +49,19 @@ def make_sqlite_engine(url: URL, to_json: Callable[[Any], str]) -> Engine:
     except OSError as error:
         raise ConfigError(f"the job database {file} cannot be written: {error.strerror}") from error
     # Restrict the database and its helper files to this user: a restored backup may have wider permissions.
+    # "-wal" and "-shm" are SQLite's own. "-turn" is the lock of `Turnstile`, and "-spare" reserves disk space.
     for suffix in ("", "-wal", "-shm", "-turn", "-spare"):
         make_private(Path(f"{file.resolve()}{suffix}"))
     # Without an isolation level the driver starts no transactions by itself; `_begin` does.
     options = {"isolation_level": None, "timeout": BUSY_SECONDS, "cached_statements": CACHED_STATEMENTS}
     engine = create_engine(url, connect_args=options, json_serializer=to_json, hide_parameters=True, **POOL)
     event.listen(engine, "connect", partial(_set_up, _log_pages(file)))
-    event.listen(engine, "begin", partial(_begin, Turnstile(file)))
-    OpenFiles(file).watch(engine)
+    event.listen(engine, "begin", partial(_begin, Turnstile(file)))  # the turnstile makes writing processes take turns
+    OpenFiles(file).watch(engine)  # notices if the database's files are removed or replaced
+    # On a network file system, lock other machines out for as long as the engine exists.
     if (kind := file_system(file)) is not None and NETWORK.match(kind):
-        held = _hold_for_this_machine(file, kind)
-        event.listen(engine, "engine_disposed", lambda engine: held.close())
+        lock_file = _hold_for_this_machine(file, kind)
+        event.listen(engine, "engine_disposed", lambda engine: lock_file.close())
     return engine
 
 

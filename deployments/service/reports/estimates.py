@@ -1,8 +1,8 @@
 """Estimate a plan's time and price from the measured steps of recently completed jobs.
 
-A step's size is measured in work units (`jobs/work.py`), but the time of attention grows faster than these units.
-So a step's time is scaled from measured steps of the nearest size. The mean rate of its stage would be too inexact here,
-although it is good enough for autoscaling.
+A step's size is measured in work units (`jobs/work.py`). Its time is not proportional to its size, because the time
+of attention grows faster. So the time is scaled from the measured steps of the nearest size. One mean of seconds per
+unit for each stage is good enough for autoscaling, but would be too inexact here.
 """
 
 import math
@@ -40,15 +40,16 @@ class Estimator:
     def __init__(self, jobs: LiveJobs, *, gpu_hour_price: float | None) -> None:
         self._jobs = jobs
         self._price = gpu_hour_price
+        # The latest measurements, by deployment ("family.stage").
         self._samples: dict[str, deque[Sample]] = defaultdict(lambda: deque(maxlen=MAX_SAMPLES))
         self._learned_at = 0.0  # the end time of the newest job that was read
 
     async def estimate_plan(self, plan: Plan) -> Expected | None:
         """Estimate a plan. Return None until the stages that take most of its time have been measured."""
         read = partial(self._jobs.completed_since, self._learned_at, limit=READ_JOBS)
-        with suppress(DatabaseUnavailableError):  # planning works without the database
+        with suppress(DatabaseUnavailableError):  # without the database, estimate from the earlier measurements
             self._learn(await in_database_thread(read, seconds=READ_SECONDS))
-        tasks = graph_of(plan).tasks
+        tasks = graph_of(plan).tasks  # one task for each step of the plan, with its stage and work units
         # The steps that dominate the time: those that run a sampler, and the largest one.
         heavy = [task for task in tasks if task.stage in SAMPLING_STAGES]
         heavy.append(max(tasks, key=lambda task: task.units))
