@@ -3,9 +3,10 @@
 import re
 import unicodedata
 
-# Characters that belong to words but do not match `\w`: combining marks, such as Hindi's vowels, and Persian's joiners.
+# Characters that belong to words but do not match `\w`. These are the combining marks (Unicode's category M) from
+# U+0300 to U+2FFF, such as Hindi's vowel signs, and the two zero-width characters that control joining in Persian.
 MARKS = "".join(character for character in map(chr, range(0x300, 0x3000)) if unicodedata.category(character)[0] == "M") + "\u200c\u200d"
-WORDS = re.compile(rf"(?:[^\W_]|[{MARKS}])+")
+WORDS = re.compile(rf"(?:[^\W_]|[{MARKS}])+")  # a run of letters, digits and marks; `[^\W_]` is `\w` without the underscore
 
 
 def words_in(text: str) -> list[str]:

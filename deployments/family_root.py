@@ -20,8 +20,9 @@ from deployments.messages.orders import Order
 class FamilyRoot(UnhealthyAfterShutdown):
     """Runs a plan on the family's stages, for callers that have a Serve handle: `serve.get_app_handle("miniature").run.remote(plan)`.
 
-    `stages` has the handles of the stages in this application. `shared` names the family's other stages, which run in
-    the shared processes of other applications.
+    `stages` has the handles of the stages in this application. `shared` names the family's other stages. Each of
+    those runs in a process that several stages share, which belongs to another application. `cluster` is the
+    interface to Ray.
     """
 
     def __init__(
@@ -47,5 +48,5 @@ class FamilyRoot(UnhealthyAfterShutdown):
 
     def _find_shared(self) -> dict[str, DeploymentHandle]:
         """Return handles to the shared stages. They are looked up for each run, since a new config may move them."""
-        hosts = self._cluster.survey().hosts_of(self._family, self._shared)
-        return self._cluster.find_stages(self._family, stages=self._shared, hosts=hosts)
+        application_by_stage = self._cluster.survey().hosts_of(self._family, self._shared)
+        return self._cluster.find_stages(self._family, stages=self._shared, hosts=application_by_stage)

@@ -12,7 +12,8 @@ from aiprod_components.devices.cores import memory_limits
 
 CUDA_CONTEXT_GB = 0.5  # GPU memory of each process's CUDA context
 ALLOCATOR_OVERHEAD = 1.05  # bytes that the allocator reserves for each byte in use
-# If the weights of a process's stages leave less GPU memory than this, any large video needs some stages offloaded.
+# The smallest useful budget. If the weights of all stages in a process leave less GPU memory than this, the budget
+# assumes that the other stages are offloaded to RAM. Any large video would need that anyway.
 MIN_BUDGET_BYTES = 2e9
 CHANNEL_BYTES = 12 * 2**20  # GPU memory of NCCL's buffers for one channel to another rank
 
@@ -21,8 +22,8 @@ CHANNEL_BYTES = 12 * 2**20  # GPU memory of NCCL's buffers for one channel to an
 class MemoryBudget:
     """The bytes that a VAE may use in addition to the weights.
 
-    The tile size is chosen to fill `planned`. `limit` is all that the weights leave; if the VAE uses that much, other
-    stages have no memory to compute in.
+    `planned` is the VAE's own part of the memory, and the tile size is chosen to fill it. `limit` is all the memory
+    that the weights leave free. While the VAE uses that much, other stages on the GPU have no memory to compute in.
     """
 
     planned: float
@@ -30,7 +31,7 @@ class MemoryBudget:
 
 
 def exchange_bytes(ranks: int, *, has_nvlink: bool = True) -> float:
-    """Return the GPU memory that NCCL takes on each rank for its exchanges, outside of PyTorch's allocator."""
+    """Return the GPU memory that NCCL takes on each rank to communicate with the others, outside of PyTorch's allocator."""
     channels = 32 if has_nvlink else 2
     return (ranks - 1) * channels * CHANNEL_BYTES
 
@@ -39,9 +40,10 @@ NO_BUDGET = MemoryBudget(0.0, 0.0)  # selects the smallest tiles
 
 
 def budget_in_pool(memory: float, *, weights: float, fraction: float = 1.0, processes: int = 1) -> MemoryBudget:
-    """Return the budget of a stage that has `fraction` of a GPU with `memory` bytes.
+    """Return the budget of a stage that runs in its own process, on a GPU with `memory` bytes.
 
-    `weights` is the bytes of the weights of all `processes` on that GPU.
+    `fraction` is the part of the GPU that the stage is assigned. `processes` is the number of processes on the GPU,
+    and `weights` is the size of all their weights in bytes.
     """
     left = max((memory - processes * CUDA_CONTEXT_GB * 1e9) / ALLOCATOR_OVERHEAD - weights, 0.0)
     return MemoryBudget(min(fraction, 1) * left, left)

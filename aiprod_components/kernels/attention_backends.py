@@ -12,9 +12,9 @@ ATTENTION_DESCRIPTION = (
 
 @dataclass(frozen=True)
 class Backend:
-    """An attention backend; `name` is its name in diffusers. Diffusers' `*_hub` backends are left out, since they download code."""
+    """Describes an attention backend."""
 
-    name: str
+    name: str  # the backend's name in diffusers
     package: str  # what to install, as error messages name it
     module: str  # the Python module to import
     float32: bool = False  # whether it also supports FP32
@@ -23,11 +23,13 @@ class Backend:
 
 NATIVE = "native"
 FLASH4 = "flash4"
-# Among backends that are about equally fast, `auto` takes the first.
+# The backends, by their value of the option `attention`. Among backends that are about equally fast, `auto` takes the
+# first. Diffusers' `*_hub` backends are left out, since they download code.
 ATTENTIONS = {
     NATIVE: Backend("native", "torch", "torch", float32=True),
     "flash3": Backend("_flash_3", "flash-attn-3", "flash_attn_interface"),
-    FLASH4: Backend("native", "flash-attn-4", "flash_attn.cute"),  # diffusers has no such backend, so `hf/flash4.py` intercepts calls
+    # Diffusers has no backend for FlashAttention 4. So diffusers is told "native", and `hf/flash4.py` intercepts the calls.
+    FLASH4: Backend("native", "flash-attn-4", "flash_attn.cute"),
     "flash": Backend("flash", "flash-attn", "flash_attn"),
     "xformers": Backend("xformers", "xformers", "xformers", float32=True),
     "sage": Backend("sage", "sageattention 2.1.1 or later", "sageattention", lossy=True),

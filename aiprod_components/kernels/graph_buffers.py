@@ -1,4 +1,4 @@
-"""Copy the tensors among a call's arguments or results to static buffers, since a CUDA graph needs fixed addresses."""
+"""Copy a transformer block's input and output tensors to static buffers, since a CUDA graph needs fixed addresses."""
 
 from collections.abc import Callable, Hashable, Iterable
 from types import NoneType
@@ -13,7 +13,10 @@ CONSTANTS = (NoneType, bool, int, float, str, torch.dtype, torch.device)
 
 
 class Buffer:
-    """A static tensor with the shape and strides of another. The strides matter: they decide the order of a kernel's sums."""
+    """Holds a tensor at a fixed address, with the shape and strides of the tensor `like`.
+
+    The strides decide the order in which a kernel sums, so other strides could change the result by rounding.
+    """
 
     def __init__(self, like: Tensor) -> None:
         self.tensor = like.new_empty_strided(like.shape, like.stride())
@@ -22,12 +25,13 @@ class Buffer:
 
     def fill(self, source: Tensor) -> None:
         """Copy `source` into the buffer."""
-        own = self.tensor
-        if 0 in own.stride():  # an expanded dimension is stored once
-            stored = tuple(slice(None if stride else 1) for stride in own.stride())
-            own = own[stored]
+        target = self.tensor
+        # A dimension made by `expand` has stride 0: all its entries share one address. Copy only its first entry.
+        if 0 in target.stride():
+            stored = tuple(slice(None if stride else 1) for stride in target.stride())
+            target = target[stored]
             source = source[stored]
-        own.copy_(source)
+        target.copy_(source)
 
     def hold(self, source: Tensor, *, reader: object) -> None:
         """Copy `source` into the buffer, unless it was already copied in this forward pass.
@@ -44,9 +48,9 @@ class Buffer:
 
     def copy(self) -> Tensor:
         """Return a new tensor with the buffer's values and strides."""
-        made = Buffer(self.tensor)
-        made.fill(self.tensor)
-        return made.tensor
+        duplicate = Buffer(self.tensor)
+        duplicate.fill(self.tensor)
+        return duplicate.tensor
 
 
 class Buffers:

@@ -20,13 +20,13 @@ def dequantize_int8(
     weight = codes.to(dtype)
     if group is not None:
         # Rotate before scaling: the integers and the matrix are exact in BF16, so only their sums are rounded.
-        build = _hadamard if torch.compiler.is_compiling() else _cached_hadamard
-        weight = (weight.reshape(-1, group) @ build(group, dtype, codes.device)).view(codes.shape)
+        build_matrix = _hadamard if torch.compiler.is_compiling() else _cached_hadamard
+        weight = (weight.reshape(-1, group) @ build_matrix(group, dtype, codes.device)).view(codes.shape)
     return weight.mul_(scale)
 
 
 def _hadamard(size: int, dtype: torch.dtype, device: torch.device) -> Float[Tensor, "G G"]:
-    """Build ConvRot's orthogonal matrix. `size` is a power of 4."""
+    """Build the normalized Hadamard matrix that ConvRot uses. `size` is a power of 4."""
     # The normalized 4 x 4 Hadamard matrix: -0.5 on the antidiagonal, and 0.5 elsewhere. Larger ones are its Kronecker
     # powers.
     smallest = 0.5 - torch.eye(4, dtype=dtype, device=device).flip(0)

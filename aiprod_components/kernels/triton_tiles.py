@@ -1,4 +1,8 @@
-"""Implement the tile reordering of `tiles.py` in Triton. One program computes a slice of one tile's or token's channels, in FP32."""
+"""Implement `tiles.py` in Triton: reorder tokens into the tiles of Video Sparse Attention, and restore their order afterwards.
+
+A tile is a small box of neighbouring video tokens. In "tile order", each tile takes `KEY_BLOCK` consecutive slots, of
+which some may be empty. One Triton program handles a slice of the channels of one tile or one token, and computes in FP32.
+"""
 # Triton infers the types of a kernel's parameters, and by its convention compile-time constants are in capitals.
 # pyright: reportMissingParameterType=false, reportUnknownParameterType=false, reportUntypedFunctionDecorator=false
 # ruff: noqa: N803
@@ -16,8 +20,9 @@ TILE_CHANNELS = 128  # channels that one program of `_gather_tiles` computes
 TOKEN_CHANNELS = 1024  # channels that one program of `_add_coarse` computes
 
 
-# There are `count` tiles of `KEY_BLOCK` slots. `members` has the token index for each slot, and `sizes` the number of used
-# slots in each tile. `row_step` and `token_step` are the strides of `x` between batch rows and between tokens.
+# `x` has the tokens, of `width` channels each. `row_step` and `token_step` are its strides between batch rows and
+# between tokens. There are `count` tiles. `members` has the token index for each slot, and `sizes` the number of used
+# slots in each tile. The outputs are `tiles` (the tokens in tile order) and `means` (the mean of each tile).
 @triton.jit(do_not_specialize=["count"])
 def _gather_tiles(x, row_step, token_step, members, sizes, tiles, means, count, width, KEY_BLOCK: tl.constexpr, CHANNELS: tl.constexpr):
     """Copy a tile's tokens into its slots, and store their mean."""
@@ -28,29 +33,30 @@ def _gather_tiles(x, row_step, token_step, members, sizes, tiles, means, count, 
     slot = tl.arange(0, KEY_BLOCK)
     size = tl.load(sizes + tile)
     tokens = tl.load(members + tile * KEY_BLOCK + slot)
-    at = program // count * row_step + tokens[:, None] * token_step + channels[None, :]
-    values = tl.load(x + at, mask=(slot < size)[:, None] & inside[None, :], other=0.0)
+    offsets = program // count * row_step + tokens[:, None] * token_step + channels[None, :]
+    values = tl.load(x + offsets, mask=(slot < size)[:, None] & inside[None, :], other=0.0)
     tl.store(tiles + (program * KEY_BLOCK + slot[:, None]) * width + channels[None, :], values, mask=inside[None, :])
     tl.store(means + program * width + channels, tl.sum(values.to(tl.float32), axis=0) / size.to(tl.float32), mask=inside)
 
 
-# `exact` is the attention between tokens, in tile order, and `coarse` the attention between the tiles' means. `slots`
-# has each token's position in tile order. `row_step` and `token_step` are the strides of `gate`.
+# `exact` is the result of attention between tokens, in tile order. `coarse` is the result of attention between the
+# tiles' means. `gate` weights the coarse result for each token and channel; `row_step` and `token_step` are its strides.
+# `tokens` is the number of tokens in a batch row, and `slots` has each token's position in tile order.
 @triton.jit(do_not_specialize=["tokens", "count"])
 def _add_coarse(
     exact, coarse, gate, row_step, token_step, slots, out, tokens, count, width, KEY_BLOCK: tl.constexpr, CHANNELS: tl.constexpr
 ):
-    """Add its tile's gated coarse result to a token's exact result."""
+    """Store `exact[token] + coarse[the token's tile] * gate[token]` in `out`, in the tokens' original order."""
     program = tl.program_id(0).to(tl.int64)  # indexes (batch row, token)
     row = program // tokens
     token = program % tokens
     channels = tl.program_id(1) * CHANNELS + tl.arange(0, CHANNELS)
     inside = channels < width
     slot = row * count * KEY_BLOCK + tl.load(slots + token)
-    own = tl.load(exact + slot * width + channels, mask=inside).to(tl.float32)
-    of_tile = tl.load(coarse + slot // KEY_BLOCK * width + channels, mask=inside).to(tl.float32)
+    token_result = tl.load(exact + slot * width + channels, mask=inside).to(tl.float32)
+    tile_result = tl.load(coarse + slot // KEY_BLOCK * width + channels, mask=inside).to(tl.float32)
     gates = tl.load(gate + row * row_step + token * token_step + channels, mask=inside).to(tl.float32)
-    tl.store(out + program * width + channels, own + of_tile * gates, mask=inside)
+    tl.store(out + program * width + channels, token_result + tile_result * gates, mask=inside)
 
 
 def gather_tiles(x: Tensor, members: Tensor, sizes: Tensor) -> tuple[Tensor, Tensor]:

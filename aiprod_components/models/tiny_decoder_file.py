@@ -1,6 +1,7 @@
 """Infer a tiny decoder's sizes from its TAEHV file (github.com/madebyollin/taehv), and check that it fits a model's latents.
 
-These files have no config: the sizes follow from the shapes of their tensors. Nothing here imports torch.
+A tiny decoder is a small, fast approximation of a VAE's decoder.
+TAEHV files have no config: the sizes follow from the shapes of their tensors. Nothing here imports torch.
 """
 
 import re
@@ -19,9 +20,10 @@ SAFETENSORS = ".safetensors"
 PICKLE = ".pth"
 ENDINGS = (SAFETENSORS, PICKLE)
 OWN_FILE = f"tiny_decoder{SAFETENSORS}"  # the file's name in the folder of a model that was trained with AIPROD
-LEVELS = 3  # the number of levels, each of which doubles height and width
+LEVELS = 3  # the decoder's upsampling levels, each of which doubles height and width
 BLOCKS = 3  # residual blocks per level
-# The published files for each latent space, by TAEHV's name for it. Many have equal shapes, so only their names tell them apart.
+# Maps TAEHV's name for a latent space to the names of the files published for that space, without their endings.
+# Files for different spaces often have the same tensor shapes, so only the file's name tells which space it decodes.
 PUBLISHED: Mapping[str, tuple[str, ...]] = {
     "taew2_1": ("taew2_1",),
     "taew2_2": ("taew2_2", "taew2_2_super"),
@@ -29,16 +31,18 @@ PUBLISHED: Mapping[str, tuple[str, ...]] = {
     "taeltx2_3": ("taeltx2_3", "taeltx2_3_wide"),
     "taeh3": ("taeh3",),
 }
-# Files for other models, and LightX2V's files, some of which expect latents that are not normalized.
+# Published files that are refused. Those named "tae..." are for other models. Those named "light..." come from the
+# project LightX2V, and some of them expect latents that are not normalized.
 UNSUPPORTED = ("taehv", "taehv1_5", "taehv1_5_super", "taecvx", "taeos1_3", "lighttaew2_1", "lighttaew2_2", "lighttaehy1_5")
 # What converters and browsers add to a file's name, such as "_fp16" or " (1)".
 COPY_SUFFIX = re.compile(r"([ ._-]+(b?fp?\d+|float\d+|comfy(ui)?|copy|v\d+|\(\d+\)))+$")
 
 
 class _LayerIndices(NamedTuple):
-    """Where the layers are in a file, whose keys are `decoder.INDEX...`. The fields are named like `TinyDecoder`'s layers.
+    """Says which number each layer of our `TinyDecoder` has in a TAEHV file, such as the 1 in the key `decoder.1.weight`.
 
-    `enter` and `leave` are the first and last convolution. `per_level` is the number of indices that a level takes.
+    `enter` and `leave` are the first and last convolution. `first_block` is the first residual block of the first
+    level, and each further level starts `per_level` numbers later.
     `widen` (spatial upsampling) and `grow` (temporal upsampling) are offsets from a level's first block.
     """
 

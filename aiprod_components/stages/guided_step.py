@@ -31,10 +31,12 @@ class RowPrediction(NamedTuple):
 class StreamStep:
     """One sampler step of one stream: the video or the audio.
 
-    `stream` is that stream's state, a dataclass of the architecture with the fields `x` (the latents), `memory` (what the
-    sampler keeps between steps) and `momentum` (of projected guidance). `guide` combines the velocities of all guidance
-    passes into the one that is sent to the sampler. `query` is the sampler's latest query, and `point` is the sampler's
-    result, or None until the step has ended.
+    - `stream` is the state before the step. Each architecture has its own dataclass for it, with the fields `x` (the
+      latents), `memory` (what the sampler keeps between steps) and `momentum` (of adaptive projected guidance).
+    - `guidance` has the request's guidance settings.
+    - `guide` is the architecture's function that combines the velocities of all guidance passes into one velocity.
+    - `query` is the sampler's latest query, and `answers` lists the velocities that were sent to the sampler.
+    - `point` is the sampler's result, or None until the step has ended.
     """
 
     def __init__(self, stream: Any, sampler: Step, guidance: Guidance, guide: Callable[["StreamStep", Velocities], Tensor]) -> None:
@@ -48,7 +50,10 @@ class StreamStep:
         self.point: Point | None = None
 
     def estimate(self, velocities: Velocities, *, free: Tensor | None = None) -> Tensor:
-        """Return the guided estimate of the clean latents. `free` marks the positions that are not pinned (None: all)."""
+        """Return the guided estimate of the clean latents.
+
+        `free` marks the positions that are being generated (None: all). A given first frame, for example, is not free.
+        """
         x, sigma = self.query
         denoised: Velocities = {kind: x - sigma * velocity for kind, velocity in velocities.items()}
         # Always use the previous step's momentum: it accumulates over steps, not over the queries within a step.

@@ -20,7 +20,7 @@ from deployments.jobs.db.clock import Clock
 from deployments.jobs.db.database import Database
 from deployments.jobs.tables import api_keys
 
-SECRET = re.compile(r"ap_[A-Za-z0-9_-]{43}")  # the format of an API key: 256 random bits in Base64
+SECRET = re.compile(r"ap_[A-Za-z0-9_-]{43}")  # an API key's secret, the text that a client sends: 256 random bits in Base64
 WEBHOOK_SECRET_PREFIX = "whsec_"
 PEPPER_BYTES = 32  # min length of the pepper
 
@@ -33,7 +33,7 @@ def webhook_secret(pepper: bytes, tenant: str) -> str:
 
 @dataclass(frozen=True)
 class KeyRecord:
-    """An API key without its secret."""
+    """Describes an API key. The key's secret is not part of the record."""
 
     id: str
     tenant: str

@@ -17,14 +17,16 @@ from deployments.jobs.tables import is_claimed, is_failed, jobs, pause
 from deployments.jobs.tenants import HELD_TENANTS
 from deployments.jobs.transitions import JOB_COLUMNS
 
-# Pause the queue. If it is paused already, the original time is kept.
+# Pause the queue, by inserting the only row of the table `pause`, with the current time as `since`.
+# If the row exists already, the lambda keeps its `since`.
 PAUSE = Upsert(pause, lambda new: {"since": pause.c.since}, since=Clock())
 # When the queue was paused (null if it is not), and the number of claimed jobs.
 TOTALS = select(
     select(pause.c.since).scalar_subquery(),
     select(func.count()).select_from(jobs).where(is_claimed).scalar_subquery(),
 )
-# Each tenant's numbers of queued and running jobs, the busiest tenant first.
+# Each tenant's numbers of queued and running jobs, the busiest tenant first. There is one column for each status in
+# LIVE. `shown_status` is the status that clients see: a claimed job counts as queued until a stage has begun it.
 BY_TENANT = (
     select(jobs.c.tenant, *(func.count().filter(shown_status == each).label(each) for each in LIVE))
     .where(is_live)

@@ -15,8 +15,8 @@ class JobClass(IntEnum):
 class JobPriority:
     """Holds a job's tenant, that tenant's fair-share weight, and the job's class.
 
-    The request's priority becomes `head_start`: among its tenant's jobs, the job counts as having waited that many
-    seconds longer.
+    `head_start` is the request's priority, converted to seconds. When the jobs of one tenant are ordered, this job
+    counts as having waited that many seconds longer.
     """
 
     tenant: str = ""

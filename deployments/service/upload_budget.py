@@ -1,6 +1,7 @@
 """Limit the bytes of uploads that a process holds in memory at a time.
 
-A request that exceeds the budget is refused at once. If it waited, Serve's proxy would still buffer its body.
+A request that exceeds the budget is refused at once. Making the request wait would save no memory, because Serve's
+proxy would buffer its body meanwhile.
 """
 
 from collections import Counter
@@ -40,14 +41,14 @@ class UploadBudget:
 
     @contextmanager
     def hold(self, tenant: str) -> Iterator[ChargeBytes]:
-        """Yield a function that counts one request's bytes until the block ends."""
-        hold = _Reservation(tenant)
+        """Yield the function with which one request charges bytes to the budget. Release those bytes when the block ends."""
+        reservation = _Reservation(tenant)
         try:
-            yield lambda size: self._count(hold, size)
+            yield lambda size: self._count(reservation, size)
         finally:
             with self._lock:
-                hold.has_ended = True
-                self._held[tenant] -= hold.size
+                reservation.has_ended = True
+                self._held[tenant] -= reservation.size
                 if not self._held[tenant]:
                     del self._held[tenant]
 

@@ -30,8 +30,10 @@ from deployments.storage.buckets import SHORT_TIMEOUTS
 from deployments.storage.data_folder import LOCK_FILE, translate_folder_errors
 from deployments.storage.pairing import Pairing
 
-OWN_NAMES = ("artifacts", "loras", "pepper", LOCK_FILE)  # what we put into a data folder, beside the database
-DEFAULT_FOLDER_MODE = 0o755  # a folder's default permissions; any others were set on purpose
+# The server's data folder counts as shared with other uses if, for example, it contains anything but the database and OWN_NAMES,
+# or if somebody has changed its permissions from the default.
+OWN_NAMES = ("artifacts", "loras", "pepper", LOCK_FILE)
+DEFAULT_FOLDER_MODE = 0o755
 
 
 @dataclass(frozen=True)
@@ -51,14 +53,14 @@ class Storage:
     tenants: TenantStore
     leftovers: Leftovers  # where in the artifact store a crash may have left orphaned files
     artifacts: ArtifactStore
-    pepper: bytes
+    pepper: bytes  # the server's secret, with which API keys are hashed and webhook secrets are derived
     reserve_bytes: int | None = None  # the free disk space below which new work is refused; None for the default
 
     def measure_disks(self) -> dict[str, DiskSpace]:
         """Return the disk space of the stores `database` and `artifacts`, leaving out a store that is not on a local disk."""
-        sqlite = self.database.space
+        sqlite_space = self.database.space  # None for PostgreSQL
         spaces = {
-            "database": None if sqlite is None else sqlite.measure(self.reserve_bytes),
+            "database": None if sqlite_space is None else sqlite_space.measure(self.reserve_bytes),
             "artifacts": self.artifacts.measure_space(),
         }
         return {store: space for store, space in spaces.items() if space is not None}
@@ -68,8 +70,8 @@ class Storage:
         for store, space in self.measure_disks().items():
             added = upload_bytes if store == "artifacts" else 0
             space.require(space.reserve + added, store=store)
-        # SQLite keeps spare space, so that it can still delete on a full disk. Reserve that only after the check,
-        # or it could take space that accepted jobs need.
+        # A spare file sets disk space aside, so that SQLite can still delete rows on a full disk. Let that file grow
+        # only after the check above. Otherwise it could take space that accepted jobs need.
         if self.database.space is not None:
             self.database.space.keep_spare()
 

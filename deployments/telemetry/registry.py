@@ -15,7 +15,10 @@ from deployments.telemetry.metric_table import UPTIME, Metric
 
 
 class Registry:
-    """Holds the counters and histograms of one process. Thread-safe. `label` is the key of the label that names the process."""
+    """Holds the counters and histograms of one process. Thread-safe.
+
+    `label` is the Prometheus label that tells processes apart. With "dispatcher", each series gets `dispatcher="NAME"`.
+    """
 
     def __init__(self, metrics: Sequence[Metric], *, label: str) -> None:
         self._label = label

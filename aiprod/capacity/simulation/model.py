@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 from aiprod.capacity.timing.times import Overhead
 from aiprod.capacity.traffic import Columns, Floats
 
-UNLIMITED = 2**62  # a number of replicas or slots that stands for no limit
+UNLIMITED = 2**62  # stands for no limit on the number of replicas, or of jobs in progress
 NO_OVERHEAD = Overhead()
 
 
@@ -22,7 +22,8 @@ class Machine:
     """Describes a machine whose cores several stages share."""
 
     cores: float
-    exponent: float = 1.0  # how sharply work slows down when the cores are overbooked; 1: they are shared fairly
+    # How sharply work slows down when it demands more cores than there are. At 1, twice the demand halves the speed.
+    exponent: float = 1.0
 
     def pace(self, wanted: float) -> float:
         """Return the relative speed of all work on the machine while it demands `wanted` cores."""
@@ -34,7 +35,7 @@ class ReplicaGPUs:
     """Says which GPUs one replica runs on."""
 
     gpu_indices: tuple[int, ...]  # one for each rank
-    speed: float = 1.0  # relative to the GPU that the calls' times were given for
+    speed: float = 1.0  # at 2.0, these GPUs compute a call in half of its `StageVisit.seconds`
 
 
 @dataclass(frozen=True)
@@ -47,9 +48,10 @@ class StageQueue:
     threads: float = 1.0  # the cores that each busy replica demands of that machine
     accepts: int = 1  # the calls that a replica accepts at once; further calls wait in the queue
     batch: int = 1  # the max batch size
-    seats: tuple[ReplicaGPUs, ...] = ()  # each replica's GPUs, if known; replicas on the same GPU get equal slices of its time
+    # The GPUs of each replica, or empty if they are unknown. Replicas on the same GPU get equal slices of its time.
+    seats: tuple[ReplicaGPUs, ...] = ()
     is_shared: bool = False  # each replica is a shared process, which serves several stages
-    min_ranks: int | None = None  # set for multi-GPU replicas: the fewest ranks that a call gets
+    min_ranks: int | None = None  # the fewest of a multi-GPU replica's ranks that one call runs on; None for other replicas
 
 
 @dataclass(frozen=True)

@@ -30,7 +30,7 @@ class MeasuredGPU(BaseModel):
 
 
 def is_report(text: str) -> bool:
-    """Return whether the user's name for a GPU is the path of a report, instead of a model name or a memory size."""
+    """Return whether `text` is the path of a JSON report. Users can specify a GPU that way, or as in "H100" or "80GB"."""
     return text.strip().lower().endswith(".json")
 
 

@@ -9,7 +9,7 @@ import typer
 from aiprod.cli.videos.options import dict_without_repeats
 from aiprod_components.errors import InvalidRequestError
 
-MAX_JOBS = 1000  # the most jobs whose measured stage times are read from a server
+MAX_JOBS = 1000  # to learn how long the stages take, these commands read at most this many jobs from a running server
 REQUEST_HELP = "A field of the typical request that the layout is sized for, such as size=1280x704. Can be repeated."
 TypicalRequestFields = Annotated[list[str] | None, typer.Option("--request", metavar="FIELD=VALUE", help=REQUEST_HELP)]
 LATENCY_HELP = "A latency to keep, such as p95=60s. Several GPUs then work on one video where that helps."

@@ -1,4 +1,4 @@
-"""Ask a Ray cluster's head where Serve's replicas run, how many requests are open, and whether Ray still has its state.
+"""Ask a Ray cluster's head where Serve's replicas run, how many requests are open, and whether Redis has lost Ray's state.
 
 KubeRay's status has none of that. Only the cluster's own pods can reach Ray's ports, so small scripts are executed in the head pod.
 The scripts need only Python's standard library, so they work in the image of any release.
@@ -21,6 +21,7 @@ SCRIPT_SECONDS = 60  # the timeout of one script
 OPENER = """\
 opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 opener.addheaders = [("Authorization", "Bearer " + os.environ.get("RAY_AUTH_TOKEN", ""))]"""
+# A script that fetches the URLs given as its arguments.
 FETCH_SCRIPT = f"""  # a script that prints the body of each URL
 import os, sys, urllib.request
 {OPENER}
@@ -30,8 +31,11 @@ for url in sys.argv[1:]:
 # URLs of Ray's dashboard: Serve's applications, and the record of one worker, whose id is appended.
 APPLICATIONS_URL = "http://127.0.0.1:8265/api/serve/applications/"
 WORKER_URL = "http://127.0.0.1:8265/api/v0/workers?filter_keys=worker_id&filter_predicates=%3D&filter_values="
-# A script that prints a value of `HeadState`. Ray writes each worker's record to Redis when the worker starts, and the dashboard
-# reads it from there. So if the record of Serve's controller is missing, Redis has lost Ray's state.
+# A script that prints a value of `HeadState`: "down" if Serve does not answer or has no application, "forgotten" if
+# Redis has lost Ray's state, and "whole" if all is well.
+# Ray writes a record of each worker to Redis, and the dashboard reads the records from there. Serve's controller is
+# such a worker, so its record is missing if Redis has lost the state. The dashboard may truncate its list of workers,
+# so a missing record counts only if the list is complete.
 HEAD_STATE_SCRIPT = f"""
 import json, os, urllib.request
 {OPENER}

@@ -24,21 +24,24 @@ from aiprod.kubernetes.cluster.service import (
 from deployments.api.leaving import POD_ENDING_FILE, POD_UNLISTED_FILE
 
 HELD_JOBS = re.compile(r"claims no more jobs, and holds (\d+)")  # captures the number of unfinished jobs from `aiprod drain`
-# A shell command that frees a terminating pod quickly. Serve would keep the pod's replicas until their replacements have loaded,
-# but during a GPU handover none will. The 1 s deadline makes Serve finish the replicas' current calls, and then stop them.
+# A shell command that frees the GPUs of a terminating pod quickly. Serve would keep the pod's replicas until their
+# replacements have loaded. But no replacement comes while an upgrade hands the GPUs over to another cluster.
+# With the 1 s deadline, Serve lets the replicas finish their current calls, and then stops them.
 DRAIN_NODE_COMMAND = (
     'ray drain-node --address "$RAY_ADDRESS" --reason DRAIN_NODE_REASON_PREEMPTION --reason-message handover --deadline-remaining-seconds 1'
 )
 # A shell command that kills Serve's proxy in a pod.
 KILL_PROXY_COMMAND = 'cd /proc; for each in [0-9]*; do if grep -qs "^ray::ProxyActor" $each/cmdline; then kill -KILL $each; fi; done'
-PROXY_SECONDS = 60  # grace period for requests through a pod; Serve stops an idle proxy 30 s after its replicas
+# The grace period of a deleted pod whose Serve proxy may still be passing requests on. Serve stops an idle proxy 30 s
+# after the replicas in its pod.
+PROXY_SECONDS = 60
 
 
 def give_up_pending(server: ApiServer, service: Service, cluster: Cluster) -> bool:
-    """Make KubeRay abandon its pending cluster, the new one of an upgrade. Return False if `cluster` was no longer the pending one.
+    """Abort an upgrade: make KubeRay abandon the new cluster, which it calls "pending". Return False if `cluster` is not pending.
 
-    KubeRay then compares the spec with the active cluster, and starts another only if they differ. There is no other way to abort an
-    upgrade.
+    The only way to do that is to clear the pending cluster from the RayService's status. KubeRay then compares the
+    RayService's spec with the active cluster, and starts a new cluster only if the two differ.
     """
     patch = [
         {"op": "test", "path": "/status/pendingServiceStatus/rayClusterName", "value": cluster.name},

@@ -1,6 +1,7 @@
 """Define the buckets (resolutions and lengths) that clips are trained at, and choose one for each clip.
 
-A clip gets the bucket with the nearest aspect ratio; among those the longest, and then the largest.
+A clip gets the bucket with the nearest aspect ratio. If several buckets are equally near, the one with the most frames
+wins, and then the one with the most pixels.
 """
 
 import math
@@ -20,7 +21,9 @@ LENGTH_RATIO = 0.75  # each bucket length is this fraction of the next longer on
 MIN_LATENT_FRAMES = 3  # length of the shortest video bucket
 ASPECT_TOLERANCE = 0.05  # aspect ratios that differ from a clip's by less than this fraction count as equally near
 MAX_UPSCALING = 1.25  # max factor by which a clip is upscaled; more would teach blur
-MIN_REMAINDER_FRACTION = 0.25  # the frames left after a clip's whole spans get another span only if they exceed this fraction of a span
+# A long clip is cut into spans of its bucket's length. If the frames left over exceed this fraction of a span, the
+# clip gets one more span, and the spans overlap.
+MIN_REMAINDER_FRACTION = 0.25
 
 
 @dataclass(frozen=True)
@@ -33,7 +36,8 @@ class NoBucket:
 def trained_shape(family: Family) -> VideoShape:
     """Return the size and length that the family's default pipeline asks the denoiser for."""
     hooks_of(family)  # raises for a model that cannot be trained
-    # A model that requires input images cannot be planned from a prompt. It has one stage, at the default size.
+    # A model that requires input images cannot be planned from a prompt alone. Such a model samples in one pass,
+    # so its denoiser works at the default video size.
     if family.required_fields:
         return family.video
     plan = parse_request({"prompt": "a clip"}, family=family).plan(family)
@@ -44,11 +48,11 @@ def make_buckets(family: Family, *, largest: VideoShape | None = None) -> tuple[
     """Return all buckets of a family. `largest` overrides the default training size, length and frame rate."""
     shape = largest or trained_shape(family)
     grid = family.grid
-    frames = grid.latent_frame(shape.num_frames - 1) + 1
-    lengths = [frames]
+    max_latent_frames = grid.latent_frame(shape.num_frames - 1) + 1
+    lengths = [max_latent_frames]
     while lengths[-1] > MIN_LATENT_FRAMES:
         lengths.append(max(round(lengths[-1] * LENGTH_RATIO), MIN_LATENT_FRAMES))
-    if "image" not in family.required_fields:  # a model that is given the first frame learns nothing from that alone
+    if "image" not in family.required_fields:  # an image-to-video model has nothing to predict in a still image
         lengths.append(1)  # a bucket for still images
     # Each bucket's (width, height): every area with every aspect ratio, rounded to the latent grid, without duplicates.
     sizes = dict.fromkeys(

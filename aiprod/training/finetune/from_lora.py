@@ -18,12 +18,12 @@ FIELD = "from_lora"  # the recipe's field that errors refer to
 
 
 def load_initial_lora(recipe: TuningRecipe, family: Family, expert: Expert[Family]) -> Lora | None:
-    """Load the LoRA that the denoiser `expert` starts from, or return None if `from_lora` has none for it.
+    """Load the LoRA from which the training of one denoiser starts. Return None if the recipe names no LoRA for that denoiser.
 
-    Some models have two denoisers, for high and for low noise, each with its own LoRA. Raises InvalidRequestError if
-    the LoRA cannot be trained further.
+    `expert` is the denoiser. Some models have two, for high and for low noise, each with its own LoRA.
+    Raises InvalidRequestError if the LoRA cannot be trained further.
     """
-    # With two denoisers, one name may stand for a pair of LoRAs.
+    # With two denoisers, NAME may stand for two of the family's LoRAs: NAME_high_noise and NAME_low_noise.
     known = family.loras if family.has_two_transformers else ()
     files = [_describe(name, family) for given in recipe.from_lora for name in expand_pair_name(given, known=known)]
     matching = [file for file in files if expert.noise is None or file.noise in ("both", expert.noise)]
@@ -34,7 +34,7 @@ def load_initial_lora(recipe: TuningRecipe, family: Family, expert: Expert[Famil
             f"from_lora has {matching[0].name} and {matching[1].name} for one transformer; leave one out", field=FIELD
         )
     lora = family.load_lora(matching[0].fetch())
-    if lora.others:
+    if lora.others:  # the (module, change) entries that are not plain low-rank factors
         raise InvalidRequestError(
             f"from_lora {lora.name} changes {lora.others[0][0]} by LoKr, DoRA or a difference, and only pairs of low rank are trained; "
             "name a plain LoRA",
@@ -46,8 +46,8 @@ def load_initial_lora(recipe: TuningRecipe, family: Family, expert: Expert[Famil
 def with_lora_layout(recipe: TuningRecipe, family: Family, *, user_fields: Collection[str]) -> TuningRecipe:
     """Return the recipe with the rank and the layer groups that its starting LoRAs need.
 
-    `user_fields` names the settings that the user gave. Raises InvalidRequestError if the user's `rank` or `layers` are
-    too small.
+    `user_fields` names the settings that the user gave. Raises InvalidRequestError if the user's `rank` is too low for
+    the LoRAs, or if the user's `layers` leave out a layer that they change.
     """
     by_expert = (load_initial_lora(recipe, family, expert) for expert in experts_of(recipe, family))
     loras = [lora for lora in by_expert if lora]

@@ -34,7 +34,7 @@ EVENT_LOG = "workers.jsonl"  # the file in the run's folder through which worker
 
 
 def finetune_on_workers(run: Run, *, workers: int, watcher: Watcher) -> Path:
-    """Fine-tune with several workers, and return the LoRA's file or the folder of the weights, as `finetune.run.train_run` does."""
+    """Fine-tune with several workers, and return the result's path: a LoRA file, or a folder of weights."""
     train_on_workers(as_training(run), workers=workers, watcher=watcher)
     return result_path(run)
 
@@ -57,13 +57,15 @@ def train_on_workers(training: Training, *, workers: int, watcher: Watcher) -> N
     uses_gpu = training.recipe.device.startswith("cuda")
     folder.mkdir(parents=True, exist_ok=True)
     failures = 0
-    saved = _last_save(folder)  # the time of the last saved progress
+    saved_at = _last_save(folder)  # when the run last saved progress, such as a checkpoint
     with (
         worker_cluster(workers, uses_gpu=uses_gpu),
         _EventReader(folder / EVENT_LOG, watcher) as events,
         TemporaryDirectory(prefix=".ray-", dir=folder, ignore_cleanup_errors=True) as ray_storage,  # Ray Train's own files
         TemporaryDirectory(prefix="aiprod-", ignore_cleanup_errors=True) as rendezvous_folder,
     ):
+        # On a new local cluster, the workers find each other through a file in `rendezvous_folder`.
+        # Ray's own TorchConfig would open a port without authentication for that.
         make_torch_config = TorchConfig if "RAY_ADDRESS" in os.environ else partial(LocalTorchConfig, folder=Path(rendezvous_folder))
         training.begin(watcher)
         while True:
@@ -81,8 +83,8 @@ def train_on_workers(training: Training, *, workers: int, watcher: Watcher) -> N
                 if events.error is not None:
                     raise events.error from error
                 # Count the consecutive failures. Saved progress since the last failure restarts the count.
-                failures = failures + 1 if saved == _last_save(folder) else 1
-                saved = _last_save(folder)
+                failures = failures + 1 if saved_at == _last_save(folder) else 1
+                saved_at = _last_save(folder)
                 if failures > MAX_WORKER_FAILURES:
                     raise UnavailableError(f"workers were lost {failures} times without a new checkpoint between; {error}") from error
                 watcher.say("a worker was lost; the run goes on from its last checkpoint")

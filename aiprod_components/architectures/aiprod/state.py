@@ -23,20 +23,21 @@ from aiprod_components.values import LatentGrid, VideoShape
 
 @dataclass(frozen=True)
 class Stream:
-    """The video latents or the audio latents `x` of a request, between two sampler steps.
+    """The state of a request's video, or of its audio, between two sampler steps.
 
-    `mask` multiplies each position's noise level, so a position with mask 0 stays unchanged. `sigmas` is the noise
-    schedule. `memory` is what a multistep sampler keeps from earlier steps, and `momentum` is the running average of
-    adaptive projected guidance.
-
-    `velocity` is the guided prediction at the start of the last step. Previews use it rather than the difference of
-    two states, which also contains the noise that ancestral samplers add.
+    - `x` is the noisy latents.
+    - `mask` multiplies each position's noise level, so a position with mask 0 stays unchanged. It broadcasts to `x`.
+    - `sigmas` is the noise schedule.
+    - `memory` is what a multistep sampler keeps from earlier steps.
+    - `momentum` is the running average of adaptive projected guidance (APG).
+    - `velocity` is the guided prediction at the start of the previous step. Previews are made from it. The change
+      of `x` would not do for them, since it includes the noise that ancestral samplers add.
     """
 
     x: Float[Tensor, "1 *shape"]
     mask: Float[Tensor, "1 *levels"]
     sigmas: tuple[float, ...]
-    purpose: str  # label from which the noise of each step is seeded
+    purpose: str  # a label such as "denoise"; with the request's seed and the step's number, it seeds a step's noise
     memory: Memory | None = None
     momentum: Float[Tensor, "1 *shape"] | None = None
     velocity: Float[Tensor, "1 *shape"] | None = None
@@ -60,6 +61,7 @@ class FlowState:
     """A request between two steps: its video stream (`pictures`), its audio stream (`sound`), or both.
 
     - `done` counts finished steps.
+    - `guides` are the tokens of keyframes and reference clips, which the network sees in addition to the video.
     - `guide_noise` is added to guides whose strength is below 1.
     - `made_audio` is audio that was generated earlier, and stays unchanged.
     - `follows_audio` means that the request supplied all the audio, so the video attends to it. All requests of a

@@ -24,7 +24,11 @@ MASK_ARGUMENTS = ("attention_mask", "encoder_hidden_states_mask")
 
 
 def choose_attention(option: str, device: torch.device, *, dtype: torch.dtype) -> str:
-    """Resolve the option to a key of `ATTENTIONS`; `auto` picks the fastest backend that is not lossy. Raises ConfigError."""
+    """Return the key in `ATTENTIONS` of the backend that the user's option `attention` selects.
+
+    `auto` selects the fastest backend that does not quantize its inputs. Raises ConfigError if the named backend does
+    not work on the device.
+    """
     if option == AUTO:
         return _fastest(device, dtype)
     if option != NATIVE and not backend_works(partial(attend, option), device, dtype=dtype):
@@ -45,7 +49,11 @@ def attend(name: str, q: Tensor, k: Tensor, v: Tensor) -> Tensor:
 
 
 def use_attention(transformer: nn.Module, name: str, *, device: torch.device, has_graphs: bool = False) -> None:
-    """Make a transformer use a backend of `ATTENTIONS`. Calls with a mask or with gradients still use PyTorch's own."""
+    """Make a transformer use a backend of `ATTENTIONS`. Calls with a mask or with gradients still use PyTorch's attention.
+
+    `has_graphs` means that the transformer will be captured in CUDA graphs.
+    """
+    # In diffusers, each attention layer has a `processor`: the object that computes its attention.
     layers: list[Any] = [layer for layer in transformer.modules() if hasattr(layer, "processor")]
     for layer in layers:
         if name == FLASH4:

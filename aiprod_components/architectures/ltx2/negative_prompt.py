@@ -22,7 +22,7 @@ CHILD_PROGRAM = "import json; from diffusers.pipelines.ltx2.utils import DEFAULT
 
 @cache
 def negative_prompt() -> str:
-    """Return the prompt, or an empty string if diffusers is not installed. Raises CheckpointError if it cannot be imported."""
+    """Return the prompt, or an empty string if diffusers is not installed. Raises CheckpointError if importing diffusers fails."""
     try:
         name = f"ltx2-negative-prompt-{version('diffusers')}.json"
     except PackageNotFoundError:
@@ -30,11 +30,12 @@ def negative_prompt() -> str:
     file = Path(os.environ.get("XDG_CACHE_HOME") or "~/.cache").expanduser() / "aiprod" / name
     with suppress(OSError, ValueError):  # the file may be missing, or half written by another process
         return json.loads(file.read_bytes())
+    # `-P` keeps Python from importing modules from the current folder.
     child = subprocess.run([sys.executable, "-P", "-c", CHILD_PROGRAM], capture_output=True, text=True, check=False)
     if child.returncode:
         reason = (child.stderr.strip().splitlines() or ["it ended"])[-1]
         raise CheckpointError(f"diffusers cannot be imported ({reason}); install it again with: {install_command('diffusers')}")
-    answer = child.stdout.splitlines()[-1]
+    answer = child.stdout.splitlines()[-1]  # the imports may have printed other lines before it
     with suppress(OSError):  # the folder may be read-only
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_text(answer)

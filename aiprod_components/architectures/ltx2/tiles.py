@@ -1,8 +1,8 @@
 """Run large videos through LTX-2's VAE in overlapping tiles, and blend them.
 
 Diffusers' own tiling is not used, for two reasons. Its temporal tiling (`use_framewise_decoding`) delays every frame
-after the first tile by one frame, and loses the last frame. And its last tiles can be narrower than the padding of
-2.0's decoder.
+after the first tile by one frame, and loses the last frame. And its last tiles can be narrower than the padding that
+the decoder of LTX-2.0 adds.
 """
 
 import math
@@ -27,7 +27,7 @@ RunTiles = Callable[[list[Tensor]], Iterable[Tensor]]  # runs all spatial tiles 
 
 @dataclass(frozen=True)
 class TileSize:
-    """The size of a tile and the minimum overlap of two tiles, in latents."""
+    """The size of a tile and the minimum overlap of two tiles, in latent frames and latent pixels."""
 
     frames: int
     side: int  # the height, and by default the width
@@ -38,7 +38,7 @@ class TileSize:
 
 @dataclass(frozen=True)
 class Scale:
-    """The scale of a tensor: how many frames, and pixels per side, it has for each latent."""
+    """Says whether a tensor is in latent or in pixel space: one latent covers `frames` x `side` x `side` of its positions."""
 
     frames: int
     side: int
@@ -48,19 +48,24 @@ class Scale:
 LATENT_SCALE = Scale(1, 1)
 PIXEL_SCALE = Scale(8, 32)
 CHANNELS = {LATENT_SCALE: 128, PIXEL_SCALE: 3}
-FIXED_TILE = TileSize(frames=9, side=24, overlap_frames=4, overlap_side=4)  # the fixed tile: 65 frames of 768 x 768
+# The tile for tiled videos, unless the size is fitted to a memory budget. It covers 65 frames of 768 x 768 pixels.
+FIXED_TILE = TileSize(frames=9, side=24, overlap_frames=4, overlap_side=4)
 UNTILED = TileSize(frames=10**6, side=10**6, overlap_frames=0, overlap_side=0)  # a tile that covers any video: no tiling
-MAX_UNTILED_LATENTS = 16 * 22 * 40  # with fixed tiles, only videos with more latents are tiled: 121 frames of 1280 x 704
+# The latents of 121 frames of 1280 x 704 pixels. Without a memory budget, `tiling: auto` tiles only larger videos.
+MAX_UNTILED_LATENTS = 16 * 22 * 40
 MAX_PADDED_ELEMENTS = 2**31  # max elements of a padded tensor: LTX-2.0 pads by reflection, which CUDA indexes with 32 bits
-# The peak activations of the encoder or the decoder, in values per pixel of a frame: 100 for the first latent frame,
-# and 345 for each further one.
+# How many activation values the encoder or the decoder holds at its peak, for each pixel of a tile's area: 100 for
+# the first latent frame, plus 345 for each further latent frame.
 FOOTPRINT = Footprint(100, 345)
 
 
 def decode_tiled(
     decode: RunTiles, latents: Float[Tensor, "B C T H W"], *, tiling: str, budget: MemoryBudget | None = None, ranks: int = 1
 ) -> Iterator[Float[Tensor, "B 3 t h w"]]:
-    """Decode latents. Large videos come a few frames at a time."""
+    """Decode latents, and yield the frames. A large video is yielded a few frames at a time.
+
+    `tiling` is auto, always or never. `ranks` is the number of GPUs among which `decode` divides the tiles.
+    """
     size = fit_tile(latents, LATENT_SCALE, tiling=tiling, budget=budget, ranks=ranks)
     return run_tiled(decode, latents, size=size, given=LATENT_SCALE, made=PIXEL_SCALE)
 

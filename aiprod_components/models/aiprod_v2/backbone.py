@@ -1,8 +1,8 @@
 """Define the transformer of the denoiser and the refiner, which predicts velocities from noisy latent tokens and prompt embeddings.
 
 Attention blocks relate tokens across the clip, then convolution blocks add local detail. All blocks are pre-norm, with a
-weighted skip connection. They share one timestep MLP, to whose output each block adds a learned table (AdaLN-single,
-Chen et al. 2023).
+weighted skip connection. One timestep MLP computes the modulation for all blocks, and each block adds its own learned
+offsets to that modulation (AdaLN-single, Chen et al. 2023).
 """
 
 import math
@@ -21,7 +21,8 @@ from aiprod_components.kernels.blocks import Rotation, added_and_modulated, adde
 from aiprod_components.kernels.convolution import Conv3d
 from aiprod_components.models.configs import BackboneConfig
 
-SYNCHRONOUS_DEVICE_TYPES = ["cpu"]  # device types on which reading a tensor's value does not wait for queued work
+# The device types on which Python can branch on a tensor's value cheaply. On a GPU, it would wait for all queued kernels.
+SYNCHRONOUS_DEVICE_TYPES = ["cpu"]
 # On a GPU, prompts are padded to a multiple of this many tokens, because cuDNN's attention takes up to a second to
 # prepare each new length.
 PROMPT_MULTIPLE = 128
@@ -29,11 +30,13 @@ PROMPT_MULTIPLE = 128
 
 @dataclass(frozen=True)
 class Tokens:
-    """Latents as tokens: first the grid's T x H x W tokens in order, then appended conditioning tokens.
+    """Holds a video's latents as a sequence of T x H x W tokens, followed by any conditioning tokens.
 
     `sigmas` is each token's noise level (0 is clean). `positions` is each token's centre, as (seconds, pixels down, pixels
-    right). `grid` is (T, H, W). `group` is the length of the runs of consecutive tokens that are known to share a noise
-    level; the modulation is computed once for each run.
+    right). `grid` is (T, H, W).
+
+    The sequence consists of runs of `group` tokens, and the tokens of a run have the same noise level. For example, a
+    run may be one latent frame. The timestep modulation is computed only once for each run.
     """
 
     values: Float[Tensor, "B N C"]

@@ -27,7 +27,9 @@ NETWORKS: dict[str, Any] = {
 
 
 def load_network(config_class: Any, path: Path, *, bfloat16_layers: Layers | None = None) -> nn.Module:
-    """Load `path`.safetensors for inference. The layers that `bfloat16_layers` selects are BF16, all others FP32.
+    """Load a trained network for inference. `path` is the weights file without its suffix `.safetensors`.
+
+    The layers that `bfloat16_layers` selects are BF16, and all others are FP32.
 
     Raises CheckpointError, which names the file and the fix.
     """
@@ -39,7 +41,9 @@ def random_network(config: Any) -> nn.Module:
     with torch.random.fork_rng(devices=[]):
         torch.default_generator.manual_seed(0)  # `torch.manual_seed` would also reseed the GPUs, permanently
         network = NETWORKS[config.network](config).eval().requires_grad_(False)
-        if isinstance(network, VideoVAE) and network.linear is not None:  # an unfitted `LinearCode` makes every frame grey
+        # A video VAE may have a linear encoder and decoder (`LinearCode`), whose matrices are fitted to data.
+        # With the matrices' initial values, every frame would be grey.
+        if isinstance(network, VideoVAE) and network.linear is not None:
             for matrix in (network.linear.basis, network.linear.synthesis):
                 matrix.normal_(std=len(matrix) ** -0.5)
         return network

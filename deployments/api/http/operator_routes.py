@@ -29,24 +29,25 @@ class OperatorRoutes:
         self._service = service
 
     def routes(self) -> list[Route]:
+        # What the OpenAPI document says about the routes. The numbers are the HTTP statuses of possible errors.
         page = openapi_responses({JSON: schema_ref("OperatorJobPage")}, 404)
         job = openapi_responses({JSON: schema_ref("OperatorJob")}, 404)
-        selects = openapi_body("BulkFields")
-        changed = openapi_responses({JSON: schema_ref("BulkResult")}, *BODY_ERRORS, 404, 507)
+        bulk_body = openapi_body("BulkFields")
+        bulk_result = openapi_responses({JSON: schema_ref("BulkResult")}, *BODY_ERRORS, 404, 507)
         status = openapi_responses({JSON: schema_ref("OperatorStatus")})
-        switched = openapi_responses({JSON: schema_ref("OperatorStatus")}, *BODY_ERRORS)
-        acts = openapi_responses({JSON: schema_ref("OperatorActPage")}, 404)  # a page of the audit log
+        status_after_post = openapi_responses({JSON: schema_ref("OperatorStatus")}, *BODY_ERRORS)
+        audit_log_page = openapi_responses({JSON: schema_ref("OperatorActPage")}, 404)
         return [
             Route("GET", f"{ROOT}/status", self.get_operator_status, OPERATOR, status),
             Route("GET", f"{ROOT}/jobs", self.list_jobs, OPERATOR, page),
             Route("GET", f"{ROOT}/jobs/{{video_id}}", self.get_job, OPERATOR, job),
-            Route("POST", f"{ROOT}/cancel", self.cancel_jobs, OPERATOR, changed, selects),
-            Route("POST", f"{ROOT}/retry", self.retry_jobs, OPERATOR, changed, selects),
-            Route("POST", f"{ROOT}/pause", self.pause_queue, OPERATOR, switched),
+            Route("POST", f"{ROOT}/cancel", self.cancel_jobs, OPERATOR, bulk_result, bulk_body),
+            Route("POST", f"{ROOT}/retry", self.retry_jobs, OPERATOR, bulk_result, bulk_body),
+            Route("POST", f"{ROOT}/pause", self.pause_queue, OPERATOR, status_after_post),
             Route("DELETE", f"{ROOT}/pause", self.resume_queue, OPERATOR, status),
-            Route("POST", f"{ROOT}/drain", self.drain_cluster, OPERATOR, switched),
+            Route("POST", f"{ROOT}/drain", self.drain_cluster, OPERATOR, status_after_post),
             Route("DELETE", f"{ROOT}/drain", self.undrain_cluster, OPERATOR, status),
-            Route("GET", f"{ROOT}/log", self.list_acts, OPERATOR, acts),
+            Route("GET", f"{ROOT}/log", self.list_acts, OPERATOR, audit_log_page),
         ]
 
     async def get_operator_status(self) -> Response:

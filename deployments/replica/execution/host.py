@@ -15,11 +15,13 @@ from deployments.replica.execution.output_queue import OutputFinishers
 from deployments.scheduling.gate import Gate
 from deployments.scheduling.job_priority import JobClass, JobPriority
 
-SMALL_BYTES = 2_000_000  # if the device is the CPU, smaller work stays in the compute thread
+# The "compute thread" is the replica's one thread that runs the model. If the model runs on the CPU, that thread also
+# does any host work on fewer bytes than this.
+SMALL_BYTES = 2_000_000
 LIGHT_FRACTION = 1 / 16  # a call that needs at most this fraction of `host_bytes` does not wait behind larger ones
-MAX_THREADS = 64  # for preparing, fetching and storing; they start on demand
-# The host threads' niceness beside a GPU. At normal priority, a video encoder would fill every core just when the
-# compute thread must launch the kernels for the next frames.
+MAX_THREADS = 64  # host threads that prepare calls, and fetch and store data; they start on demand
+# The Unix `nice` value of the host threads if the model runs on a GPU. At normal priority, a video encoder would fill
+# every core just when the compute thread must launch the kernels for the next frames.
 NICENESS = 10
 
 
@@ -38,14 +40,14 @@ class Host:
         self._gates = defaultdict[tuple[str, JobClass, bool], Gate](lambda: Gate(self._max_bytes))
 
     def limit(self, max_bytes: int) -> None:
-        """Apply `host_bytes`. Call it in the event loop."""
+        """Set the RAM budgets of preparing and of finishing to `max_bytes` each. Call this method in the event loop."""
         self._max_bytes = max_bytes
         self.finishers.max_bytes = max_bytes
         for gate in self._gates.values():
             gate.resize(max_bytes)
 
     def is_worth_a_thread(self, nbytes: int) -> bool:
-        """Return whether work of this size goes to a host thread. On a CPU, that would only slow down small work."""
+        """Return whether work on `nbytes` goes to a host thread. If the model runs on the CPU, small work is faster without one."""
         return not self._is_cpu or nbytes >= SMALL_BYTES
 
     async def reserve(self, nbytes: int, *, stage_id: str, priority: JobPriority) -> Callable[[], None]:
@@ -53,6 +55,7 @@ class Host:
         is_light = nbytes <= LIGHT_FRACTION * self._max_bytes
         gate = self._gates[stage_id, priority.job_class, is_light]
         size = max(nbytes, self._max_bytes // MAX_HOST_CALLS)  # so at most MAX_HOST_CALLS calls pass a gate at once
+        # `size` is how much of the gate the call occupies. `cost` counts against its tenant's fair share.
         await gate.enter(priority, cost=nbytes, size=size)
         return partial(gate.leave, size)
 

@@ -1,4 +1,4 @@
-"""Convert a body's `aspect_ratio` and `resolution` to the nearest size that a pipeline can make."""
+"""Convert the fields `aspect_ratio` and `resolution` of a request's body to the nearest size that a pipeline can make."""
 
 import math
 import re
@@ -11,32 +11,36 @@ from deployments.service.parsing.body import Body
 SHAPE_FIELDS = ("aspect_ratio", "resolution")
 RATIO = re.compile(r"(\d{1,5}(?:\.\d{1,5})?) ?: ?(\d{1,5}(?:\.\d{1,5})?)", re.ASCII)  # an aspect ratio, such as 16:9
 RESOLUTION = re.compile(r"([1-9]\d{1,3})p", re.ASCII)  # a resolution such as 720p, which gives the shorter side in pixels
-NAMED_RESOLUTIONS = {"1k": 1024, "2k": 1440, "4k": 2160}
+NAMED_RESOLUTIONS = {"1k": 1024, "2k": 1440, "4k": 2160}  # the shorter side in pixels
 
 Change = tuple[str, str, str]  # a field, the value that was asked for, and the size that is used instead
 
 
 @dataclass(frozen=True)
 class Shape:
-    """Holds the shape that a body asks for. A part that it does not ask for is None."""
+    """Holds the aspect ratio and the resolution that a request asks for. Each is None if the request leaves it open."""
 
     aspect: float | None  # width divided by height
     short_side: int | None  # in pixels
     sent: dict[str, str]  # both fields as the client wrote them, for messages
 
     def nearest_size(self, sizes: Sizes, *, default: Size) -> Size:
-        """Return the nearest of the possible `sizes`. The `default` size supplies the aspect or area if the body gives none."""
+        """Return the (width, height) among the pipeline's `sizes` that is nearest to this shape.
+
+        A shape without an aspect ratio takes that of the `default` size. A shape without a resolution takes its area.
+        """
         aspect = self.aspect or default[0] / default[1]
         if self.short_side is None:
             return sizes.shaped(aspect, area=math.prod(default))
         width = round(self.short_side * max(aspect, 1))
         height = round(self.short_side / min(aspect, 1))
+        # Round each side to its nearest allowed value. If the size is out of range before or after that, search all sizes.
         on_grid = nearest(width, sizes.widths), nearest(height, sizes.heights)
         is_possible = sizes.covers(width, height) and sizes.covers(*on_grid)
         return on_grid if is_possible else sizes.nearest(width, height)
 
     def changes(self, size: Size, *, slack: float = 0.0) -> list[Change]:
-        """Return the requested fields that `size` does not satisfy. Its shorter side may differ by the fraction `slack`."""
+        """Return the requested fields that `size` does not satisfy. `slack` is the relative tolerance for the resolution."""
         width, height = size
         missed: list[str] = []
         if self.aspect and not math.isclose(width, self.aspect * height, rel_tol=ASPECT_TOLERANCE):
@@ -46,7 +50,7 @@ class Shape:
         return [(field, self.sent[field], f"{width}x{height}") for field in missed]
 
     def check_agrees(self, size: Size) -> None:
-        """Raise InvalidRequestError if the body's own `size` says something else."""
+        """Raise InvalidRequestError if the request's field `size` contradicts its aspect ratio or its resolution."""
         for field, asked, given in self.changes(size, slack=ASPECT_TOLERANCE):
             raise InvalidRequestError(f"{field} {asked} and size {given} disagree; leave one out", field=field)
 

@@ -1,4 +1,8 @@
-"""Provide batches of synthetic clips for the miniature's backbones: cached latents, captions, keyframes, controls and audio."""
+"""Provide the batches of synthetic clips on which the denoiser and the refiner of the miniature (the demo model) are trained.
+
+The clips show simple moving shapes, such as balls. A batch offers their cached latents, captions, keyframes, audio, and
+control videos such as depth maps.
+"""
 
 import random
 from dataclasses import dataclass, replace
@@ -25,7 +29,7 @@ from aiprod_components.models.checkpoint import load_model
 from aiprod_components.values import LatentGrid, VideoShape
 
 GRID = LatentGrid(time=4, space=16, channels=64)  # the compression of the miniature's VAE
-# The motions that are visible for every shape. A ball's spin is not.
+# The motions that can be seen on every shape. Spinning is left out, because a spinning ball looks still.
 MOTIONS_OF_ANY_SHAPE = [motion for motion in MOTIONS if motion != "spins"]
 
 
@@ -38,7 +42,7 @@ class CachedClips(Strict):
     batch: PositiveInt
     weight: PositiveFloat  # each step draws a kind of batch in proportion to this weight
     mix: SceneMix = SceneMix()
-    shown: PositiveInt | None = None  # train on only the first so many frames; the VAE is causal, so they form a valid clip
+    shown: PositiveInt | None = None  # train on only the first `shown` frames; the VAE is causal, so their latents stay valid
     half: NonNegativeInt = 0  # number of clips that are also cached at half resolution, as the refiner's inputs
 
     @property
@@ -46,7 +50,10 @@ class CachedClips(Strict):
         return VideoShape(self.shown or self.num_frames, self.size, self.size, FRAME_RATE)
 
     def cached(self, *, downscale: int = 1, control: str | None = None) -> ClipSet:
-        """Return the set of clips whose latents are cached. With `control`, the set holds that control's videos instead."""
+        """Describe the clips whose latents are cached, with height and width divided by `downscale`.
+
+        `control` names a kind of control video, such as depth maps, to take instead of the clips themselves.
+        """
         return ClipSet(self.size // downscale, self.num_frames, self.count, self.mix, control)
 
 
@@ -55,14 +62,16 @@ class Captions(Strict):
 
     english_share: float = Field(ge=0, le=1)  # fraction of the batches in English
     dropout: float = Field(ge=0, le=1)  # fraction of the clips with an empty caption
-    attribute_drop: float = Field(ge=0, le=1)  # max probability that a caption omits an attribute
-    # Fraction of the captions that state a random motion, so that the model learns to follow the reference video instead.
+    # Each caption draws a probability between 0 and this value, and omits attributes of the scene with that probability.
+    attribute_drop: float = Field(ge=0, le=1)
+    # Fraction of the captions that state a random motion instead of the true one. They teach a model that is given a
+    # control video to take the motion from that video.
     other_motion: float = Field(default=0, ge=0, le=1)
-    # Fraction of the captions that omit the camera move, so that a LoRA has to produce the move.
+    # Fraction of the captions that omit the camera move, so that a LoRA learns to make the move without being prompted.
     no_camera: float = Field(default=0, ge=0, le=1)
 
     def write(self, scenes: list[Scene], rng: random.Random) -> list[str]:
-        # One language per batch, since captions of one script have similar lengths and need little padding.
+        # One language per batch, since captions in one writing system have similar lengths and need little padding.
         language = "en" if rng.random() < self.english_share else rng.choice(LANGUAGES)
         return [self._caption(scene, language, rng) for scene in scenes]
 

@@ -18,7 +18,7 @@ from aiprod_components.values import LatentGrid, VideoShape
 
 
 class Clips(Strict):
-    """Specifies the synthetic clips of the first `count` seeds, rendered `size` pixels square at one frame rate."""
+    """Specifies `count` synthetic clips of `size` x `size` pixels. Clip k shows the scene with the random seed k."""
 
     size: PositiveInt
     num_frames: PositiveInt
@@ -28,7 +28,8 @@ class Clips(Strict):
     def grid(self, config: UpsamplerConfig) -> tuple[int, int, int]:
         """Return the latents' frames, height and width."""
         shape = VideoShape(self.num_frames, self.size, self.size, self.frame_rate)
-        _, *grid = LatentGrid(time=4, space=16, channels=config.latent_channels).shape_of(shape)
+        compression = LatentGrid(time=4, space=16, channels=config.latent_channels)  # of the miniature's VAE
+        _, *grid = compression.shape_of(shape)  # without the channels
         return grid[0], grid[1], grid[2]
 
 
@@ -51,10 +52,12 @@ class DoublingRecipe(_PairRecipe):
 
     @property
     def low(self) -> Clips:
+        """The upsampler's input clips."""
         return Clips(size=self.half_size, num_frames=self.num_frames, count=self.half_count)
 
     @property
     def high(self) -> Clips:
+        """The upsampler's target clips."""
         return Clips(size=2 * self.half_size, num_frames=self.num_frames, count=self.full_count)
 
 
