@@ -24,7 +24,7 @@ def is_this_machine(host: str) -> bool:
         address = ip_address(host.strip("[]"))
     except ValueError:
         return host == "localhost" or host.endswith(".localhost")
-    return address.is_loopback or address.is_unspecified
+    return address.is_loopback or address.is_unspecified  # "unspecified" is 0.0.0.0 or ::
 
 
 class _Transports(Generic[T]):
@@ -40,7 +40,8 @@ class _Transports(Generic[T]):
     def to(self, url: httpx2.URL) -> T:
         """Return the transport for a URL. Raises AiprodClientError if the environment's proxy or certificates are unusable."""
         proxy = None if is_this_machine(url.host) else _proxy_for(url)
-        needs_certificates = "https" in (url.scheme, (proxy or "").partition(":")[0])
+        proxy_scheme = (proxy or "").partition(":")[0]
+        needs_certificates = "https" in (url.scheme, proxy_scheme)
         cache_key = proxy, needs_certificates
         if cache_key not in self._transports:
             certificates = self._certificates if needs_certificates else False  # without TLS, there is nothing to verify
@@ -50,9 +51,10 @@ class _Transports(Generic[T]):
         return self._transports[cache_key]
 
     def _through_proxy(self, proxy: str, url: httpx2.URL, certificates: ssl.SSLContext | bool) -> T:
-        """Create a transport through a proxy. An error names the environment variable that has set the proxy."""
+        """Create a transport through a proxy. If that fails, the error names the environment variable that set the proxy."""
+        # Find that variable. For an https URL, it is https_proxy, HTTPS_PROXY, all_proxy or ALL_PROXY.
         names = [name for scheme in (url.scheme, "all") for name in (f"{scheme}_proxy", f"{scheme}_proxy".upper())]
-        name = next((name for name in names if os.environ.get(name)), "proxy")  # macOS and Windows have settings of their own too
+        name = next((name for name in names if os.environ.get(name)), "proxy")  # if none is set, macOS or Windows supplied the proxy
         try:
             return self._kind(verify=certificates, proxy=proxy)
         except ImportError as error:

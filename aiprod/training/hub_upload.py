@@ -32,8 +32,10 @@ class Upload:
 def upload(api: HfApi, repository: str, files: Mapping[str, Path | bytes], *, public: bool, replace: bool) -> Upload:
     """Upload `files`, keyed by their path in the repository, in one commit.
 
-    Raises InvalidRequestError if the repository is public but `public` is False. Unless `replace` is set, it also
-    raises if a file would overwrite one that AIPROD did not upload; such a model card is just kept.
+    A file in the repository is "foreign" if AIPROD did not upload it. Only with `replace` are foreign files overwritten.
+    Without `replace`, a foreign model card is kept, and ours is left out of the commit.
+
+    Raises InvalidRequestError if any other foreign file is in the way, or if the repository is public but `public` is False.
     """
     api.create_repo(repository, private=not public, exist_ok=True)
     info = api.model_info(repository, files_metadata=True)
@@ -46,11 +48,11 @@ def upload(api: HfApi, repository: str, files: Mapping[str, Path | bytes], *, pu
     with TemporaryDirectory() as folder:
         remote = _Remote(api, info, Path(folder))
         written = remote.read_manifest()
-        # A remote file is foreign if its content is neither what is uploaded now nor what the manifest says was uploaded before.
+        # A remote file is no obstacle if it is missing (None), equals the new file, or is unchanged since our last upload.
         foreign = [] if replace else [name for name in files if remote.digest_of(name) not in (None, digests[name], written.get(name))]
-    if others := [name for name in foreign if name != MODEL_CARD_FILE]:
+    if in_the_way := [name for name in foreign if name != MODEL_CARD_FILE]:
         raise InvalidRequestError(
-            f"{repository} has another {', '.join(others)}, which this command is not known to have uploaded; add --replace, or name "
+            f"{repository} has another {', '.join(in_the_way)}, which this command is not known to have uploaded; add --replace, or name "
             "another repository with --to",
             field="replace",
         )

@@ -1,6 +1,7 @@
 """Define the constants from which calls estimate their cost: compute per token, and the size of results.
 
-A `*_TOKEN_COST` is the time that a token takes in a network, relative to one forward pass of the denoiser.
+A `*_TOKEN_COST` is a network's time per token, divided by the denoiser's time per token in one forward pass.
+For example, 4.0 means that the network takes four times as long as the denoiser for the same tokens.
 """
 
 from aiprod_components.plan import Work
@@ -13,26 +14,27 @@ PIXELS_PER_MP4_BYTE = 50  # typical compression of an mp4
 # ms in the upsampler.
 VAE_TOKEN_COST = 4.0
 UPSAMPLER_TOKEN_COST = 0.2
-TINY_DECODER_TOKEN_COST = 0.1  # computed for an H100 and Wan 2.2 5B
+TINY_DECODER_TOKEN_COST = 0.1  # a small, fast substitute for the VAE decoder; calculated for Wan 2.2 5B on an H100
 AUDIO_TOKEN_COST = 4.0
 FLOW_TOKEN_COST = 6.0
 FLOW_BYTES_PER_VALUE = 2  # bytes per value of the optical flow that stages exchange
-# The sampler steps, and the pixels per token (frames x height x width), that are assumed for a model on another
-# server, which does not report its cost. Most local models have these values.
+# A model on a remote server does not report its cost. It is assumed to have these two values, as most local models do.
 TYPICAL_SAMPLER_STEPS = 40
-TYPICAL_PIXELS_PER_TOKEN = 4 * 16 * 16
+TYPICAL_PIXELS_PER_TOKEN = 4 * 16 * 16  # frames x height x width
 AUDIO_LATENT_BYTES = 128 * FLOAT32_BYTES  # bytes per audio latent
 WAVEFORM_BYTES_PER_SECOND = 2 * 48_000 * FLOAT32_BYTES  # max bytes per second of a waveform: stereo at 48 kHz
-SCORING_NOISE_LEVELS = (0.7, 0.8)  # noise levels at which a draft is scored; each takes one forward pass
+# To choose the best of several drafts, each draft is scored with one forward pass at each of these noise levels.
+SCORING_NOISE_LEVELS = (0.7, 0.8)
 AUDIO_FILE_BYTES_PER_SECOND = {"m4a": 24_000, "wav": 2 * 48_000 * 2}  # bytes per second of an encoded audio file
-# Upper limits for the bytes and tokens of an enhanced prompt, whose length is unknown at planning time, and for the
-# bytes of the instruction that the prompt enhancer reads first.
+# The prompt enhancer is a language model that rewrites the prompt. The length of its result is unknown when the
+# request is planned, so the estimates use these upper limits.
 MAX_ENHANCED_BYTES = 4000
 MAX_ENHANCED_TOKENS = 512
-MAX_INSTRUCTION_BYTES = 2500
+MAX_INSTRUCTION_BYTES = 2500  # the instruction that the prompt enhancer reads before the prompt
 
 
 def latent_work(grid: LatentGrid, video: VideoShape, *, network_calls: int = 1) -> Work:
     """Estimate the cost of a call that passes a video's tokens through a network and returns the video's latents."""
     tokens = grid.tokens_of(video)
-    return Work(network_calls, tokens, tokens * grid.channels * FLOAT32_BYTES)
+    output_bytes = tokens * grid.channels * FLOAT32_BYTES
+    return Work(network_calls, tokens, output_bytes)

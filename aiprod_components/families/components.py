@@ -1,6 +1,7 @@
 """Describe and load the networks of our own models.
 
-Each network is stored in a folder as NAME.safetensors and NAME.json. Without a folder, it gets random weights.
+The model's folder has two files for each network: NAME.safetensors (the weights) and NAME.json (the config).
+The methods below take NAME as `name`. If their `folder` is None, the network gets random weights.
 """
 
 from collections.abc import Mapping
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class NetworkDescription(NamedTuple):
-    """A network's config and the shapes of its weights, which are empty for random weights."""
+    """A network's config and the shapes of its weights. For a network with random weights, `shapes` is empty."""
 
     config: Mapping[str, Any]
     shapes: Shapes
@@ -29,15 +30,16 @@ class NetworkDescription(NamedTuple):
 class Component:
     """One network of a family.
 
-    `config` is the instance of `config_class` from which a network with random weights is built. If it is None, the
-    network needs trained weights.
+    `config_class` is the dataclass that NAME.json is read into. A network with random weights has no such file, and is
+    built from `config` instead. If `config` is None, the network can only be loaded from a folder.
     """
 
     config_class: Any
     config: Any = None
 
     def exists(self, name: str, folder: Path | None) -> bool:
-        return self.config is not None if folder is None else (folder / f"{name}.safetensors").is_file()
+        """Return whether the folder has the network's weights. Without a folder, return whether it can get random weights."""
+        return (self.config is not None) if folder is None else (folder / f"{name}.safetensors").is_file()
 
     def describe(self, name: str, folder: Path | None) -> NetworkDescription:
         """Read config and shapes. Raises CheckpointError when they are missing or damaged."""

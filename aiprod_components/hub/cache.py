@@ -1,7 +1,10 @@
-"""Read and update huggingface_hub's cache offline: which commit a model is pinned to, and whether its files match the Hub's.
+"""Pin models to commits in huggingface_hub's cache, and check the cached files. Nothing here uses the network.
 
-A "name" is ORG/NAME[/PATH][@REVISION]. Pinning ties a name to one commit, so that the model does not change between
-starts. A pin is a ref of our own, `refs/aiprod/PATH@REVISION`, because other programs move huggingface_hub's refs.
+A model's "name" is ORG/NAME[/PATH][@REVISION], where PATH is a path within the repository. Pinning ties a name to one
+commit, so that the model does not change between starts.
+
+In the cache, a "ref" is a small file that holds a commit's hash, such as `refs/main`. Other programs update those refs
+when they download. So a pin is a ref of our own, `refs/aiprod/PATH@REVISION`. The pin also protects the files, because
 `hf cache prune` spares every commit that has a ref.
 """
 
@@ -24,10 +27,10 @@ TENSOR_ENDINGS = (".safetensors", ".bin", ".gguf", ".pth")
 
 
 class ListedFile(NamedTuple):
-    """The Hub's metadata of a file: its size in bytes, and git's hash of its content (for a file in LFS, of its pointer)."""
+    """The Hub's metadata of a file."""
 
-    size: int
-    git_id: str
+    size: int  # in bytes
+    git_id: str  # git's hash of the content; for a file in Git LFS, the hash of the pointer file
 
 
 def cache_of(repository: str) -> Path:
@@ -38,7 +41,7 @@ def cache_of(repository: str) -> Path:
 
 
 def cached_listing(repository: str, commit: str, *, local_dir: Path | None = None) -> dict[str, ListedFile]:
-    """Return the files of a commit by path, from the cached listing.
+    """Return the files of a commit by path, from the listing of files that huggingface_hub caches when it downloads.
 
     The result is empty if the cache has no listing, as after a download by an older huggingface_hub.
     """
@@ -51,7 +54,10 @@ def cached_listing(repository: str, commit: str, *, local_dir: Path | None = Non
 
 
 def pinned_commit(cache: Path, path: str, revision: str) -> str | None:
-    """Return the commit that a name is pinned to. Without a pin, return the one that another program has downloaded, or None."""
+    """Return the commit that is pinned for a name, given the name's PATH and REVISION.
+
+    Without a pin, return the commit whose weights another program has downloaded, or None if there is no such commit.
+    """
     if own := _read_ref(_own_ref(cache, path, revision)):
         return own
     return _fetched_by_others(cache, path, revision)

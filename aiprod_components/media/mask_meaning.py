@@ -1,8 +1,10 @@
-"""Decide which pixels a mask selects, from its histogram of level and alpha, and warn if the mask is ambiguous.
+"""Decide which pixels an uploaded mask selects, and warn if the mask is ambiguous.
 
 People draw masks in three ways: white on black, strokes on a transparent layer, and a transparent hole in the image.
-The same interpretation is used for all frames of a video. A pixel's "level" is its brightest channel, so that a colour on
-black selects as white does. A pixel's "weight" says how strongly it is selected, from 0 to 255.
+This module guesses the way from a histogram of the mask's pixels. All frames of a video are interpreted in the same way.
+
+A pixel's "level" is the value of its brightest channel. So red on black selects the same pixels as white on black.
+A pixel's "weight" says how strongly it is selected. Levels, alphas and weights all range from 0 to 255.
 """
 
 from dataclasses import dataclass
@@ -10,17 +12,17 @@ from dataclasses import dataclass
 import numpy as np
 from jaxtyping import Int, UInt8
 
-LEVELS = np.arange(256)
+LEVELS = np.arange(256)  # all possible levels
 MIN_SELECTED_WEIGHT = 128  # a pixel with at least this weight counts as selected
-DARK = 32  # lower levels count as black, which allows for compression noise
+DARK = 32  # allows for compression noise: a lower level counts as black, and a lower alpha as transparent
 BRIGHT = 224  # this level and higher ones count as white
-FEW_LEVELS = 8  # a drawing has at most this many levels, unlike a photo
-NOISE_LEVELS = 10  # levels by which compression changes a flat colour
+FEW_LEVELS = 8  # a drawing has at most this many distinct levels, unlike a photo
+NOISE_LEVELS = 10  # compression moves the level of a flat colour by up to this much
 PLAIN_MASK_HINT = "to be sure, send white on black, without transparency"  # the advice at the end of a warning
 
 Counts = Int[np.ndarray, "256 256"]  # the number of pixels, by alpha and level
-Histogram = Int[np.ndarray, "256"]
-Weights = UInt8[np.ndarray, "256 256"]  # by alpha and level
+Histogram = Int[np.ndarray, "256"]  # the number of pixels, by only alpha or only level
+Weights = UInt8[np.ndarray, "256 256"]  # a lookup table: a pixel's weight is weights[alpha, level]
 
 
 @dataclass(frozen=True)
@@ -38,14 +40,13 @@ class MaskInterpretation:
 
 def interpret_mask(counts: Counts) -> MaskInterpretation:
     """Choose a mask's interpretation from its histogram."""
-    # The min and max alpha. A mask whose alpha varies is read by its transparency, and any other by its levels.
-    lowest, highest = _value_range(counts.sum(axis=1))
-    if highest - lowest >= DARK:
-        meaning = _by_transparency(counts, lowest=lowest, highest=highest)
-    elif highest < DARK:
-        return MaskInterpretation(
-            _weight_table(np.zeros(256)), f"is transparent everywhere, so it selects nothing; {PLAIN_MASK_HINT}", is_empty=True
-        )
+    min_alpha, max_alpha = _value_range(counts.sum(axis=1))
+    alpha_varies = max_alpha - min_alpha >= DARK  # by more than compression noise
+    if alpha_varies:
+        meaning = _by_transparency(counts, lowest=min_alpha, highest=max_alpha)
+    elif max_alpha < DARK:
+        zero_weights = _weight_table(np.zeros(256))
+        return MaskInterpretation(zero_weights, f"is transparent everywhere, so it selects nothing; {PLAIN_MASK_HINT}", is_empty=True)
     else:
         meaning = _by_levels(counts.sum(axis=0))
     selected = counts[meaning.weights >= MIN_SELECTED_WEIGHT].sum()

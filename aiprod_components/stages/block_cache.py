@@ -1,11 +1,15 @@
 """Skip a transformer's blocks by reusing the residual that they added in an earlier forward pass.
 
-There are two ways to decide. With MagCache, the plan names the sampler steps that skip all blocks (`calls/skips.py`). With
-the option `cache`, each pass computes the first block, and skips the others if that block's residual is close to the one in
-the last full pass.
+A residual is the output of some blocks minus their input. A "full pass" is a forward pass that skips no block.
+There are two ways to decide when to skip:
 
-A "row" is one guidance pass of one request in a batch. The residuals are stored in the request's state, for each row.
-diffusers' own caches store them in the transformer, where interleaved requests would read each other's.
+- With MagCache, the plan names the sampler steps that skip all blocks (`calls/skips.py`).
+- With the option `cache`, each pass computes the first block. If that block's residual has changed little since the
+  last full pass, the other blocks are skipped.
+
+A "row" of a batch is one request with one guidance branch, such as its negative prompt. Each row has its own residuals,
+which are stored in the request's state. diffusers' own caches store residuals in the transformer instead. There,
+requests that take turns on the GPU would read each other's residuals.
 """
 
 from collections.abc import Sequence
@@ -15,7 +19,7 @@ from typing import Protocol
 import torch
 from torch import Tensor
 
-Streams = tuple[Tensor, ...]  # the hidden states between blocks: one tensor for the video's tokens, the audio's, or each
+Streams = tuple[Tensor, ...]  # the hidden states between blocks, with one tensor per modality: video, audio, or both
 
 
 @dataclass(frozen=True)
@@ -32,9 +36,9 @@ class BlockResiduals:
 class TokenShards(Protocol):
     """Shards the first stream's tokens across ranks, for sequence parallelism."""
 
-    def of(self, whole: Tensor, *, dim: int) -> Tensor: ...
+    def of(self, whole: Tensor, *, dim: int) -> Tensor: ...  # returns this rank's shard
 
-    def all_tokens(self, x: Tensor) -> Tensor: ...
+    def all_tokens(self, x: Tensor) -> Tensor: ...  # gathers the shards of all ranks
 
 
 class BlockRunner:
@@ -43,8 +47,9 @@ class BlockRunner:
     Call `choose_rows`, compute the remaining blocks for the rows that it returns, and call `finish`.
 
     - `computed`: the residuals of each row's last full pass, or None. `finish` updates them for the rows that did not skip.
-      All rows have an equal part of the batch.
-    - `threshold`: the option `cache`. 0 means that the plan has decided: each row that has residuals skips.
+      The batch dimension is divided equally among the rows.
+    - `threshold`: the value of the option `cache`. A row skips if the relative change of its first block's residual is
+      below this value. With 0, nothing is compared, and each row that has residuals skips, as MagCache needs.
     - `remembers`: whether a later step needs this pass's residuals.
     - `shards`: set if the blocks see only this rank's tokens. The residuals are stored for all tokens, so that a request
       can resume on other ranks.

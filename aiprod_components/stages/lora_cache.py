@@ -11,15 +11,19 @@ from aiprod_components.families.base import Family
 from aiprod_components.lora.description import DISTILLED, LoraFile, lora_errors
 from aiprod_components.lora.files import Lora
 
-TYPICAL_LORA_BYTES = 300_000_000  # assumed size of a LoRA until one has been read: rank 32 for Wan 14B
-Key = tuple[str, str]  # name and digest
+# The size of a rank-32 LoRA for Wan 14B. It is the estimate for every LoRA until the first file has been read.
+TYPICAL_LORA_BYTES = 300_000_000
+Key = tuple[str, str]  # a LoRA's name, and the hash of its file
 
 
 class LoraCache:
     """Caches a family's LoRAs in RAM. It is thread-safe.
 
-    A LoRA that was evicted is still found for as long as a call holds a reference to it. The LoRA named `distilled` does not
-    count towards the budget, since LTX-2's alone would exceed it.
+    The methods take `LoraUse`s, each of which names a LoRA that a call applies. An evicted LoRA is not read again as long
+    as some call still holds a reference to it.
+
+    The LoRA for few-step sampling, which is named `distilled`, does not count towards the budget. For LTX-2, that LoRA
+    alone is larger than the budget.
     """
 
     def __init__(self, family: Family) -> None:

@@ -1,8 +1,11 @@
 """Read serve_config.yaml and find its mistakes before anything starts.
 
-Ray Serve ignores misspelt options, and fails late or never on values that do not fit together. The checks here yield mistakes,
-whose messages begin with the option's path, as in `miniature.denoiser.num_replicas`, and name the value and the fix.
-A builder is the function in `deployments/graph.py` that an application's `import_path` names.
+Ray Serve ignores misspelt options. If values do not fit together, it fails late or not at all.
+Each check here yields a `Mistake` for each problem. The message begins with the option's path, such as
+`miniature.denoiser.num_replicas`, and then names the wrong value and the fix.
+
+Each application in the file has an `import_path`, which names a function in `deployments/graph.py`. That function is
+the application's "builder", and receives the application's `args`.
 """
 
 from collections.abc import Container, Iterator, Mapping, Sequence
@@ -39,9 +42,9 @@ from deployments.config.settings import ApiArgs, DispatcherConfig, FamilyArgs, N
 from deployments.config.shared import coverage_errors, group_errors, shared_errors
 from deployments.config.view import Application, Deployment, ServeConfig, name_of
 
-PRETRAINED_FILES = ("config.json",)  # marks the folder of a `transformers` model, whose other files vary in name
+PRETRAINED_FILES = ("config.json",)  # every `transformers` model has this file; the names of its other files vary
 
-# For each builder: the type of its args, and the type of each of its deployments' `user_config`.
+# Maps each builder to a pair: the schema of the application's `args`, and the schemas of `user_config` by deployment name.
 BUILDERS: dict[str, tuple[type[BaseModel], dict[str, type[BaseModel]]]] = {
     FAMILY_BUILDER: (FamilyArgs, {FAMILY: NoConfig, **dict.fromkeys(STAGES, StageConfig)}),
     SHARED_BUILDER: (SharedArgs, {SHARED: SharedConfig}),
@@ -52,7 +55,7 @@ SECTION_SCHEMAS: dict[str, type[BaseModel]] = {"ray_actor_options": RayActorOpti
 
 
 class _Replicas(BaseModel):
-    """Parses `num_replicas`, the only number that Serve's schema does not accept in quotes."""
+    """Parses `num_replicas`, to detect a number in quotes, such as "2". Serve accepts quotes around all other numbers."""
 
     num_replicas: int | Literal["auto"] | None = None
 
@@ -68,11 +71,11 @@ def read_config(
     elsewhere: Container[str] = (),
     in_cluster: bool = False,
 ) -> tuple[ServeConfig, tuple[Family, ...]]:
-    """Return the config and its families, which the check has to build anyway. Raises ConfigError like `check_config`.
+    """Check a config file, and return the config and its model families. Raises ConfigError with all its mistakes.
 
-    The families named in `elsewhere` have their folders on other machines, and are not built.
-    `in_cluster` is for a config on Kubernetes. Such a config need not require API keys, and may have the operator's own
-    applications, which are ignored.
+    `elsewhere` names the families whose weights are on other machines. They cannot be built here, and are left out.
+    Set `in_cluster` for a config that runs on Kubernetes. Such a config may leave API keys off. It may also list
+    applications that are not AIPROD's, which are ignored.
     """
     file, config = _read(path, in_cluster=in_cluster)
     built = {name: _build(args) for name, args in config.families.items() if name not in elsewhere}

@@ -1,7 +1,8 @@
 """Return failed or cancelled jobs to the queue, under their own ids.
 
 A retried job still has its uploads and its cached step results, so it resumes after its last stored step.
-It has passed admission already, so no limit refuses it, and its cost is not charged again.
+The job was checked against the tenant's limits when it was created. A retry is not checked again.
+The tenant pays for the job only once. If the job was refunded because it never started, the retry undoes the refund.
 """
 
 from collections.abc import Collection, Sequence
@@ -14,7 +15,8 @@ from deployments.jobs.records import CANCELLED, FAILED, Job
 from deployments.jobs.tables import ended_jobs, ended_steps, is_interactive, jobs
 from deployments.jobs.transitions import REQUEUED_VALUES, build_update, run_update
 
-# Batch jobs and expired jobs cannot be retried: a batch has stored its line's result, and an expired job may have lost its files.
+# A job that belongs to a batch cannot be retried, because the batch has already stored the job's outcome.
+# An expired job cannot be retried either, because its files may be gone. `Clock()` is the current time in SQL.
 can_be_retried = and_(
     jobs.c.status.in_((FAILED, CANCELLED)),
     is_interactive,
@@ -25,13 +27,15 @@ REQUEUE_ENDED = build_update(
     and_(jobs.c.id.in_(bindparam("ids", expanding=True)), can_be_retried),
     {
         **REQUEUED_VALUES,
-        **dict.fromkeys(("started_at", "completed_at", "expires_at", "error")),
+        **dict.fromkeys(("started_at", "completed_at", "expires_at", "error")),  # set to NULL
         "retried_at": Clock(),
         "not_before": Clock(),
         "lost": 0,  # the count of attempts whose worker died
-        "stages": [],  # the receipts, which the analytics have recorded already
+        "stages": [],  # the receipts of the earlier run; the table `ended_steps` has a copy
     },
 )
+# `ended_jobs` and `ended_steps` are the tables for analytics. They get a job's rows when it ends, under the job's id.
+# These statements select the rows of the job `old`, for `_rename_analytics_rows`.
 RENAME_END = update(ended_jobs).where(ended_jobs.c.id == bindparam("old"))
 RENAME_STEPS = update(ended_steps).where(ended_steps.c.job == bindparam("old"))
 
@@ -45,9 +49,9 @@ def requeue_ended(connection: Connection, ids: Collection[str]) -> list[Job]:
 
 
 def _rename_analytics_rows(connection: Connection, revived: Sequence[Job]) -> None:
-    """Rename the jobs' analytics rows to ID/VERSION, which frees each job's id for the row of its next ending.
+    """Change the id in each job's analytics rows to ID/VERSION. The job needs its plain id for new rows when it ends again.
 
-    The renamed row keeps the failure and its GPU seconds. Its cost becomes 0, since the next ending records the cost.
+    The renamed row keeps the failure and its GPU seconds. Its cost becomes 0, because the new row will have the cost.
     """
     names = [{"old": job.id, "new": f"{job.id}/{job.version}"} for job in revived]
     connection.execute(RENAME_END.values(id=bindparam("new"), cost=0.0), names)

@@ -1,6 +1,6 @@
-"""Start the ranks of a multi-GPU replica: the replica itself is rank 0, and each further placement group bundle gets an actor.
+"""Start the ranks of a multi-GPU replica. The replica itself is rank 0, and each other rank is a Ray actor.
 
-`serve_config.yaml` sets the number of ranks. For two ranks, a deployment has:
+There is one rank for each bundle of the replica's placement group. For two ranks, a deployment in `serve_config.yaml` has:
 
     placement_group_bundles: [{CPU: 1, GPU: 1}, {CPU: 1, GPU: 1}]
     placement_group_strategy: STRICT_PACK
@@ -38,16 +38,20 @@ def ranks_here() -> Ranks | None:
         return None
     if (strategy := placement_group_table(group)["strategy"]) != ONE_NODE:
         raise ConfigError(f"placement_group_strategy is {strategy}, and ranks share their work on one node only; make it {ONE_NODE}")
-    return Ranks(group.bundle_count, partial(RankActorHandle, group), share=_share)
+    launch_rank = partial(RankActorHandle, group)
+    return Ranks(group.bundle_count, launch_rank, share=_share)
 
 
 def _share(message: Message) -> Any:
-    """Put a message into the object store once, for all ranks. As a plain argument, it would be copied there for each actor."""
+    """Put a message for several ranks into the object store, and return the reference to send them.
+
+    If the message itself were passed to each actor, Ray would store one copy for each.
+    """
     return ray.put(message)
 
 
 class RankActor:
-    """The Ray actor that runs one rank other than 0. `factory` is the pickled function that builds its part of the stage."""
+    """The Ray actor that runs one rank other than 0. `factory` is the pickled function that builds the rank's part of the stage."""
 
     def __init__(self, factory: bytes, setup: RankSetup) -> None:
         device = granted_device()  # before unpickling the factory, whose imports may initialize CUDA
@@ -68,7 +72,7 @@ class RankActor:
         return answer
 
     def be(self) -> None:
-        """Stay alive: block forever. This call ends only when the process dies, which is how rank 0 notices the death at once."""
+        """Block for as long as this process lives. Rank 0 waits for this call, and so notices at once when the process dies."""
         threading.Event().wait()
 
 

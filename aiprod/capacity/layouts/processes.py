@@ -1,6 +1,7 @@
-"""Model the GPU memory, RAM and time of a replica process that serves one or more stages.
+"""Estimate the GPU memory, RAM and time of a replica process that serves one or more stages.
 
-Layouts, pod sizes, `aiprod fit` and the memory check before a start all use this one model.
+The same estimates serve to choose layouts, to size Kubernetes pods, to answer `aiprod fit`, and to check the memory
+before a server starts.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -16,7 +17,8 @@ from aiprod_components.models.tile_choice import WORKSPACE_FACTOR
 from aiprod_components.stage_table import SAMPLING_STAGES, VAE_STAGES
 from deployments.scheduling.policy import MIN_UNFAIR_SECONDS
 
-# Jobs in flight per GPU. One of them computes; the others wait, or are in another stage, so that the GPU has its next step at hand.
+# The number of jobs in progress for each GPU. One job computes, while the others wait or are in another stage.
+# With several jobs, the GPU does not idle when a step ends.
 JOBS_PER_GPU = 3
 
 
@@ -35,8 +37,8 @@ class GPUTime(NamedTuple):
 class Process:
     """Describes a replica process. It serves one stage, possibly for several models, or all stages of some models (`is_shared`).
 
-    For a replica with several `ranks` (GPUs), it describes a single rank: under a full queue, each rank works on its own video.
-    `exchange` is the size of NCCL's buffers on each rank, in bytes.
+    `ranks` is the replica's number of GPUs. The estimates are for one of these GPUs, because each rank works on a video
+    of its own when the queue is full. `exchange` is the size of NCCL's buffers on each rank, in bytes.
     """
 
     name: str
@@ -52,8 +54,9 @@ class Process:
 
     @cached_property
     def working(self) -> float:
-        """The minimum working memory that it needs beyond its weights, in bytes."""
-        return max(cost.ways[-1].working for cost in self.stages.values())  # a stage's last way to run needs the least memory
+        """The minimum GPU memory that the process needs beyond its weights, in bytes."""
+        # `ways` lists the ways to run a stage, such as a VAE's tile sizes. The last way needs the least memory.
+        return max(cost.ways[-1].working for cost in self.stages.values())
 
     @cached_property
     def min_bytes(self) -> float:

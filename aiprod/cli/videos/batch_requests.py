@@ -1,4 +1,8 @@
-"""Define the requests of `aiprod batch`. They hold references to their media files, which are loaded only for the upload."""
+"""Define the requests of `aiprod batch`, one for each row of its input file.
+
+A request only refers to its media files. A file's content is loaded into memory for the upload.
+The output folder stores a hash (digest) of each request, so that a rerun recognizes the rows that are done.
+"""
 
 import hashlib
 import json
@@ -9,7 +13,7 @@ from typing import Any
 
 from aiprod_client.settings import data_url
 
-INLINE_DIGEST_LENGTH = 16  # the hex digits of `Row.inline_digest`, the request hash that earlier releases stored
+INLINE_DIGEST_LENGTH = 16  # the number of hex digits that `Row.inline_digest` returns
 
 
 @dataclass(frozen=True)
@@ -28,10 +32,10 @@ class Row:
     id: str
     prompt: str
     body: dict[str, Any]
-    digest: str = ""  # the request's hash, by which the output folder recognizes it
+    digest: str = ""  # the request's hash, from `digest_of`
     error: str | None = None
     has_own_id: bool = False  # whether the input file gave the id; otherwise it was generated
-    blanks: Mapping[str, Any] = field(default_factory=dict[str, Any])  # the fields whose cells are null or empty
+    blanks: Mapping[str, Any] = field(default_factory=dict[str, Any])  # null or empty cells, by field; for `inline_digest`
 
     @property
     def media(self) -> set[MediaPlaceholder]:
@@ -47,7 +51,10 @@ class Row:
         return _replace_media(self.body, lambda _, medium: {"file_id": file_ids[medium]})
 
     def inline_digest(self) -> str:
-        """Return the hash that earlier releases stored for this row: of the body with its blank fields, and media as data URLs."""
+        """Return the request's hash in the form that output folders of earlier releases have, so that they can be resumed.
+
+        This form hashes the body together with the blank fields, and with each media file inlined as a data URL.
+        """
         body = _replace_media(self.body, lambda key, medium: {key: data_url(medium.source, key)})
         return _hash({**self.blanks, **body})[:INLINE_DIGEST_LENGTH]
 

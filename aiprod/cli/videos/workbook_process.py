@@ -1,7 +1,8 @@
-"""Print the non-empty cells of a workbook as JSON. This program's arguments are the file and a memory limit in bytes.
+"""Print the non-empty cells of a spreadsheet file (a workbook) as JSON, for `aiprod batch`.
 
-The reader, calamine, allocates memory for the whole rectangle that encloses a sheet's cells, and aborts the process if that fails.
-So it runs in a process of its own, which `workbooks.py` starts.
+`workbooks.py` runs this file as a program, with two arguments: the workbook's path and a memory limit in bytes.
+A separate process is needed because of calamine, the library that reads the workbook. It allocates memory for the
+whole rectangle that encloses a sheet's cells, and aborts the process if that fails.
 """
 
 import json
@@ -15,10 +16,10 @@ from zipfile import BadZipFile, ZipFile, is_zipfile
 
 from python_calamine import CalamineError, CalamineSheet, CalamineWorkbook, SheetTypeEnum, SheetVisibleEnum
 
-# Exit codes. With UNREADABLE, the output says what is wrong with the file.
-UNREADABLE = 3  # the file is not a readable workbook
-TOO_LARGE = 4  # it exceeds the memory limit
-FORMULA_ERROR = 5  # a cell has a formula's error; the output has the cell and the error
+# Exit codes.
+UNREADABLE = 3  # the file is not a readable workbook; the output says why
+TOO_LARGE = 4  # reading the workbook exceeds the memory limit
+FORMULA_ERROR = 5  # a formula has an error as its value, such as #DIV/0!; the output has the cell's name and the error
 # Matches the XML of a cell with a formula but no computed value, as openpyxl and pandas save it.
 # Cells of type "str" are excluded: Excel saves that type for a formula whose computed value is empty.
 FORMULA_WITHOUT_VALUE = re.compile(rb'<c (?![^>]*t="str")[^>]*><f\b[^>]*>[^<]*</f>(<v ?/>|<v></v>|</c>)')
@@ -30,11 +31,11 @@ MAX_EXACT_INTEGER = 2**53 - 1  # above it, several integers share one float
 
 
 def main(path: str, memory_bytes: str) -> int:
-    """Print the visible sheets, and whether any formula lacks its value. Return the exit code."""
-    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    """Print a JSON pair: the visible sheets by name, and whether any formula lacks its value. Return the exit code."""
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # an abort must not leave a core dump
     with suppress(ValueError, OSError):  # a lower limit is already set, or macOS refuses the limit
         resource.setrlimit(resource.RLIMIT_AS, (int(memory_bytes), int(memory_bytes)))
-    with suppress(OSError, BadZipFile, zlib.error):  # calamine reports a damaged file
+    with suppress(OSError, BadZipFile, zlib.error):  # if the file is damaged, calamine reports that below
         if found := _search_sheets(path, CELL_WITH_ERROR):
             json.dump([part.decode(errors="replace") for part in found.groups()], sys.stdout)
             return FORMULA_ERROR
@@ -44,12 +45,13 @@ def main(path: str, memory_bytes: str) -> int:
             tables = (each for each in book.sheets_metadata if each.typ == SheetTypeEnum.WorkSheet)
             visible = (each.name for each in tables if each.visible == SheetVisibleEnum.Visible)
             sheets = {name: _filled_rows(book.get_sheet_by_name(name)) for name in visible}
-        sys.stdout.write(json.dumps([sheets, _search_sheets(path, FORMULA_WITHOUT_VALUE) is not None]))
+        has_formula_without_value = _search_sheets(path, FORMULA_WITHOUT_VALUE) is not None
+        sys.stdout.write(json.dumps([sheets, has_formula_without_value]))
     except (CalamineError, OSError, BadZipFile) as error:
         json.dump(str(error), sys.stdout)
         return UNREADABLE
     except BaseException as error:
-        # calamine panics on some huge or damaged sheets. The class of a panic cannot be imported.
+        # calamine is written in Rust, and panics on some huge or damaged sheets. PanicException cannot be imported.
         if isinstance(error, MemoryError) or type(error).__name__ == "PanicException":
             return TOO_LARGE
         raise

@@ -1,7 +1,8 @@
 """Run the training loop of all trainers: gradient accumulation, optimizer steps, EMA weights, the log and checkpoints.
 
-A step depends only on the recipe and its number, so a resumed run gives the same result as an uninterrupted one. A step whose
-loss is not finite, or whose clips cannot be read, is skipped before it reaches the weights.
+A step's batches and random numbers depend only on the step's number and on the recipe, which is the run's settings.
+So a resumed run gives the same result as an uninterrupted one.
+If a step's loss is not finite, or its video clips cannot be read, the step is skipped and the weights stay unchanged.
 """
 
 import json
@@ -74,7 +75,9 @@ class Schedule(Strict):
         if progress < self.warmup:
             return self.learning_rate * progress / self.warmup
         decay_progress = (progress - self.warmup) / (1 - self.warmup)
-        return self.learning_rate * (0.01 + 0.99 * 0.5 * (1 + math.cos(math.pi * decay_progress)))
+        cosine = math.cos(math.pi * decay_progress)  # falls from 1 to -1
+        fraction_of_peak = 0.01 + 0.99 * 0.5 * (1 + cosine)  # falls from 1 to 0.01
+        return self.learning_rate * fraction_of_peak
 
 
 class Loss(NamedTuple):
@@ -88,7 +91,7 @@ class Loss(NamedTuple):
 class _Batch(NamedTuple):
     """Holds one rank's result for one batch of a step."""
 
-    figures: StepMetrics
+    figures: StepMetrics  # metrics to log
     clips: tuple[str, ...]
     error: str | None  # why the step must be skipped, or None
     has_unreadable_clip: bool = False  # a clip could not be decoded

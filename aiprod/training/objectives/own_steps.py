@@ -1,7 +1,10 @@
 """Train a network on its own sampling trajectory, in which each step starts from the result of the one before.
 
-Trained only on noised true clips, a network never sees the errors of its own steps. Where a reference video determines the clip,
-the true clip can be the target of every step.
+In ordinary training, the network's input is a real clip with added noise. In sampling, the input also has the errors of
+the earlier steps, and the network has never seen such errors.
+
+So this loss runs the sampler, and compares each step's prediction with the real clip. That is valid only if there is one
+right result, as when a reference video determines the clip.
 """
 
 from collections.abc import Callable, Sequence
@@ -32,7 +35,7 @@ def trajectory_loss(
     errors = list[Tensor]()
     for sigma, next_sigma in pairwise(sigmas):
         velocity = predict(x, is_generated * sigma)
-        residual = (x - sigma * velocity - clean) * is_generated
+        residual = (x - sigma * velocity - clean) * is_generated  # x - sigma * velocity is the predicted clean latents
         errors.append(residual.square().mean() / max(sigma, MIN_WEIGHTED_SIGMA) ** 2)
-        x = x + is_generated * (next_sigma - sigma) * velocity.detach()
+        x = x + is_generated * (next_sigma - sigma) * velocity.detach()  # no gradient flows from one step to the one before
     return torch.stack(errors).mean(), x

@@ -1,8 +1,11 @@
 """Plan a pretraining run: complete its recipe, check its clips, and find the parts that are left to train.
 
-A folder that already holds a run is resumed, unless the user's settings contradict that run.
+If the run's folder already holds a run, that run is resumed, unless the user's settings contradict it.
 
-A "part" is one network or training phase of the model, and a "round" is one stretch of training a part.
+- The "recipe" is all settings of a run: the user's settings, completed with defaults.
+- The "footage" is the run's video clips, after they were checked.
+- A "part" is what is trained on its own: one network, or one of the denoiser's training phases (see `parts.py`).
+- A part is trained in "rounds". Round 1 is its first training. A finished part that is given more steps gets a round 2.
 """
 
 import os
@@ -45,14 +48,14 @@ from aiprod_components.hub.catalogue import or_default
 from aiprod_components.hub.repositories import pinned
 from aiprod_components.models.aiprod_v2.text_encoder import frozen_config
 
-# The fields that cannot change once a run has begun, since all parts depend on them.
+# The recipe's fields that cannot change once a run has begun, since all parts depend on them.
 FIXED_FIELDS = ("new_model", "weights", "text_encoder", "size", "patch", "design", "seed", "sound", "time")
 # The parts that are trained on videos together with their captions.
 CAPTIONED_PARTS = {name for name, part in PARTS.items() if part.network in ("denoiser", "refiner") or part.network.startswith("loras/")}
-GONE_REASON = "is gone"  # the reason that is recorded for a held-out clip that is no longer in the dataset
+GONE_REASON = "is gone"  # the reason that is recorded for a validation clip that is no longer in the dataset
 NEW_RUN_HINT = "begin another model with another --output"  # the advice in errors about a run that cannot be changed
 
-# Adapts a recipe to a GPU, given the footage and the user's settings.
+# A function that adapts a recipe to a GPU. Its arguments are the recipe, the footage and the user's settings.
 FitRecipe = Callable[[ModelRecipe, Footage, Mapping[str, Any]], ModelRecipe]
 
 
@@ -63,8 +66,9 @@ class ModelRun:
     recipe: ModelRecipe
     footage: Footage
     folder: Path
-    parts_to_train: Sequence[str]  # by this command
-    outdated: Sequence[str]  # begun parts that must start over: named ones, and those built on them
+    parts_to_train: Sequence[str]  # the parts that this command trains; a later command may train others
+    # The parts that were begun but must start over, as after `--part NAME --anew`. This includes the parts that depend on them.
+    outdated: Sequence[str]
     named: Sequence[str] = ()  # the parts that the user named with --part
 
     @property

@@ -14,11 +14,16 @@ from aiprod_components.kernels.float8 import DequantizingConv3d, DequantizingLin
 from aiprod_components.kernels.graphs import graph_blocks
 from aiprod_components.models.aiprod_v2.backbone import AttentionBlock, ConvolutionBlock, HybridBackbone, SelfAttention
 
-RECOMPILE_LIMIT = 64  # recompilation limit of a block; beyond PyTorch's default of 8, blocks would silently run uncompiled
+# How often `torch.compile` may recompile a block. PyTorch's default of 8 is too low: once the limit is reached, blocks
+# silently run uncompiled.
+RECOMPILE_LIMIT = 64
 
 
 def read_backbone(family: AiprodFamily, name: str, *, device: torch.device) -> HybridBackbone:
-    """Load a backbone into RAM, prepared for `device`. For BF16, layers are cast while they are read."""
+    """Load the family's network `name`, such as "denoiser", into RAM, and prepare it to run on `device`.
+
+    If the blocks compute in BF16, their linear layers and convolutions are cast while the file is read.
+    """
     is_bfloat16 = dtype_of_blocks(family.options, device) == torch.bfloat16
     backbone = family.load(name, bfloat16_layers=_matmul_layers if is_bfloat16 else None)
     return prepare_backbone(cast(HybridBackbone, backbone), family.options, device=device)
@@ -34,13 +39,13 @@ def prepare_backbone(backbone: HybridBackbone, options: BackboneOptions, *, devi
         check_float8(options.precision, device)
         _store_in_float8(blocks)
     if dtype == torch.bfloat16:
-        # Hooks cast the inputs of these layers to BF16, so that norms and the residual stream stay in FP32. Autocast
-        # is not used: it would keep the weights in FP32, and round the token positions.
+        # Hooks cast the inputs of linear layers and convolutions to BF16, so that norms and the residual stream can
+        # stay in FP32. Autocast is not used: it would keep the weights in FP32, and round the token positions.
         for layer in _matmul_layers(backbone):
             layer.register_forward_pre_hook(_cast_input)
         for layer in blocks.modules():
             if isinstance(layer, AttentionBlock | ConvolutionBlock):
-                layer.layer_dtype = torch.bfloat16
+                layer.layer_dtype = torch.bfloat16  # tells the block to hand BF16 to its layers
     if options.attention != AUTO:
         head_width = backbone.config.width // backbone.config.heads
         backend = named_backend(options.attention, device, dtype=dtype, head_width=head_width)

@@ -1,11 +1,12 @@
 """Run only one stage's part of a diffusers pipeline.
 
-A pipeline is a single function from prompt to frames. Each stage calls it, and intercepts these methods:
+A diffusers pipeline is a single function from prompt to frames, but our stages run separately. So each stage
+calls the whole pipeline, with some methods replaced, and stops it once the stage's own work is done:
 
-- `encode_prompt`: the text encoder stage records what it returns, and the other stages replay that.
-- `encode_image` and `vae.encode` (for VACE, `VACE_METHODS`): the VAE encoder stage does the same for input images.
-- the transformer and `scheduler.step`: the denoiser takes one step in each call (see `loop.py`).
-- `vae.decode`: the denoiser stops here, and returns the arguments as its result.
+- The text encoder stage records the results of `encode_prompt`. In later stages, that method just returns the recording.
+- The VAE encoder stage records `encode_image` and `vae.encode` in the same way. For Wan VACE, it also records `VACE_METHODS`.
+- The denoiser intercepts the transformer and `scheduler.step`, to run one sampler step at a time (see `loop.py`).
+- The denoiser stops the pipeline at `vae.decode`. The arguments of that call are the denoiser's result.
 """
 
 import copy
@@ -30,12 +31,13 @@ from aiprod_components.tensors import TensorTree
 from aiprod_components.values import VideoShape
 
 Arguments = Mapping[str, Any]  # keyword arguments of a pipeline call
-# Guidance scales that tell a pipeline whether to encode a negative prompt.
+# A pipeline encodes the negative prompt only if guidance is on. The encoder stages turn guidance off or on with these scales.
 UNGUIDED_SCALE = 1.0
 GUIDED_SCALE = 2.0
 VACE_METHODS = ("prepare_video_latents", "prepare_masks")  # where Wan VACE encodes its control video and masks
 MODEL_SCHEDULE = Schedule()  # no overrides: the model's own schedule
-# A `boundary_ratio` above every noise level, with which a model of two transformers uses only the second.
+# A model with two transformers, such as Wan 2.2, uses the second one at noise levels below `boundary_ratio`.
+# Noise levels are at most 1, so with this ratio the second transformer takes every step.
 SECOND_ONLY_BOUNDARY = 1.001
 
 
@@ -48,26 +50,29 @@ class StopPipeline(BaseException):
 
 
 class EncodedImage(NamedTuple):
-    """What was recorded while images were encoded: results by method name, and the distributions from `vae.encode`, in call order."""
+    """What the VAE encoder stage records. Each list has one entry for each call of a method, in order."""
 
-    results: dict[str, list[Any]]
-    latents: list[Tensor]
+    results: dict[str, list[Any]]  # what `encode_image` and VACE_METHODS returned, by method name
+    latents: list[Tensor]  # the parameters of the Gaussian distributions that `vae.encode` returned
 
 
 class PartialPipeline:
-    """Builds a family's text-to-video or image-to-video pipeline from the given parts, and runs one stage's part of it."""
+    """Builds a family's text-to-video or image-to-video pipeline, and runs as much of it as one stage needs.
+
+    `parts` has the pipeline's components by name, such as "vae" and "scheduler".
+    """
 
     def __init__(self, family: DiffusersFamily, parts: Mapping[str, Any], *, device: torch.device) -> None:
         self._family = family
         self._parts = parts
         self._device = device
         index = read_json(family.folder / INDEX)
-        # In model_index.json, a list is a part's library and class. All other entries are settings of the pipeline.
+        # In model_index.json, each component has a list, [library, class]. All other entries are settings of the pipeline.
         self._settings = {key: value for key, value in index.items() if not isinstance(value, list)}
 
     @property
     def vae(self) -> Any:
-        """The VAE, or its weightless outline if this stage does not use it."""
+        """The VAE. If this stage does not run the VAE, this is an "outline": the same module without weights."""
         return self._parts["vae"]
 
     @property

@@ -1,4 +1,8 @@
-"""Build "outlines" of diffusers and transformers networks: modules with the real shapes, but without loading any weights."""
+"""Build "outlines" of diffusers and transformers networks: modules with the real shapes, but no loaded weights.
+
+A rehearsal runs outlines to count memory and work, and a loader fills an outline with weights. The caller keeps the
+parameters from taking memory, for example by calling `build_network` under `torch.device("meta")`.
+"""
 
 import warnings
 from collections.abc import Mapping
@@ -13,15 +17,18 @@ from aiprod_components.architectures.hf.placement import is_encoder
 
 Sizes = Mapping[str, Any]  # a network's constructor arguments
 NO_SIZES: Sizes = {}
-SLA_CONFIG_KEYS = {"attention_type", "sla_topk"}  # config keys that TurboWan adds for its sparse attention
-DEQUANTIZED_COPIES = 2  # temporary copies of a weight while it is dequantized from GGUF or rotated INT8
+SLA_CONFIG_KEYS = {"attention_type", "sla_topk"}  # config keys that the model TurboWan adds for its sparse attention, SLA
+DEQUANTIZED_COPIES = 2  # dequantizing a weight (GGUF, or INT8 with ConvRot) takes memory for this many temporary copies
 
-# Diffusers builds H3's audio VAE with `weight_norm`, which no user can change.
+# Diffusers builds MiniMax-H3's audio VAE with the deprecated `weight_norm`. Hide the warning, since users cannot act on it.
 warnings.filterwarnings("ignore", r"`torch\.nn\.utils\.weight_norm` is deprecated", FutureWarning)
 
 
 def build_network(library: str, kind: str, *, folder: Path | None = None, sizes: Sizes = NO_SIZES, dtype: torch.dtype) -> nn.Module:
-    """Build a network from the config in `folder`, or without a folder from the constructor arguments `sizes`."""
+    """Build a network from the config in `folder`, or without a folder from the constructor arguments `sizes`.
+
+    `library` is the package, such as "diffusers" or "transformers", and `kind` is the name of the network's class.
+    """
     network = network_class(library, kind)
     default_dtype = torch.get_default_dtype()
     torch.set_default_dtype(dtype)
@@ -37,19 +44,24 @@ def build_network(library: str, kind: str, *, folder: Path | None = None, sizes:
             built = network(**sizes) if folder is None else build_from_config(network, folder)
     finally:
         torch.set_default_dtype(default_dtype)
-    # Keep in FP32 the layers that diffusers would load in FP32. Transformers does that only for FP16 networks.
+    # Give each weight the dtype that loading would give it. Diffusers loads the layers in `_keep_in_fp32_modules` in
+    # FP32. Transformers does so only if the network is FP16, so its networks are left as they are.
     if library != "transformers":
         for name, weight in built.named_parameters():
-            if not set(name.split(".")).isdisjoint(built._keep_in_fp32_modules or ()):
+            stays_fp32 = not set(name.split(".")).isdisjoint(built._keep_in_fp32_modules or ())
+            if stays_fp32:
                 weight.data = weight.data.float()
         for stored in built.state_dict(keep_vars=True).values():
-            if stored.dtype == torch.float64:  # CogVideoX computes its positions in FP64, but loads them like weights
+            if stored.dtype == torch.float64:  # CogVideoX builds its position embeddings in FP64; loading casts them
                 stored.data = stored.data.to(dtype)
     return built.eval().requires_grad_(False)
 
 
 def build_from_config(kind: Any, folder: Path) -> Any:
-    """Build a diffusers network from its config, without TurboWan's extra keys: the family reads those, and diffusers would warn."""
+    """Build a network of the diffusers class `kind` from the config in `folder`.
+
+    TurboWan's extra keys are left out, because diffusers would warn about them. Our family reads these keys itself.
+    """
     config = kind.load_config(folder, local_files_only=True)
     own = SLA_CONFIG_KEYS if config.keys() >= SLA_CONFIG_KEYS else ()
     return kind.from_config({key: value for key, value in config.items() if key not in own})

@@ -1,8 +1,11 @@
 """Compute Video Sparse Attention (VSA, https://arxiv.org/abs/2505.13389), which groups video tokens into 4 x 4 x 4 tiles.
 
-Each tile of queries computes exact attention only to the key tiles whose means match its own mean best. The other
-keys are covered by a coarse attention between the means of all tiles, weighted by a learned gate for each token.
-Heads are independent, so ranks can divide them.
+The queries, keys and values are averaged over each tile. The result is the sum of two attentions:
+
+- Exact: a tile's queries attend only to some key tiles, those whose mean key scores highest against the mean query.
+- Coarse: the mean queries attend to the mean keys of all tiles. A learned gate weights this result for each token.
+
+The attention heads are independent of each other, so each rank can compute some of the heads.
 """
 
 import math
@@ -24,14 +27,14 @@ TILE_SIDE = 4  # a tile's side in tokens, in time, height and width; a tile is o
 
 
 class Tiles(NamedTuple):
-    """The tokens in tile order. Each tile has 64 positions ("slots"); a tile at the video's edge leaves some empty.
+    """The indices that reorder N tokens into M tiles, and back.
 
-    `slots` has each token's slot, `members` each slot's token (0 if empty), and `sizes` each tile's number of tokens.
+    Each tile has 64 positions, called "slots", and P counts all slots. A tile at the video's edge leaves some empty.
     """
 
-    slots: Int[Tensor, " N"]
-    members: Int[Tensor, " P"]
-    sizes: Int[Tensor, " M"]
+    slots: Int[Tensor, " N"]  # for each token, the index of its slot
+    members: Int[Tensor, " P"]  # for each slot, the index of its token; 0 if the slot is empty
+    sizes: Int[Tensor, " M"]  # for each tile, its number of tokens
 
 
 class TiledAttention:
@@ -47,12 +50,15 @@ class TiledAttention:
         self._before: tuple[int, ...] = ()
 
     def begin(self, grid: tuple[int, ...], device: torch.device, *, before: tuple[int, ...] = ()) -> None:
-        """Prepare a pass over a grid of frames x height x width tokens. `before` has the lengths of the token runs that precede it."""
+        """Compute the tiles for the next forward pass. `grid` is the video's size in tokens: (frames, height, width).
+
+        `before` counts the tokens that precede the video's, by kind. For 20 text tokens and then 50 audio tokens, it is (20, 50).
+        """
         self._tiles = Tiles(*(each.to(device) for each in _lay_tiles(grid, before)))
         self._before = before
 
     def project(self, attn: Any, tokens: Float[Tensor, "B N W"]) -> tuple[Heads, ...]:
-        """Return the extra argument of `attend`: the gate."""
+        """Compute the gate with diffusers' attention layer `attn`. The caller passes the gate to `attend`, after q, k and v."""
         return (attn.to_gate_compress(tokens).unflatten(2, (attn.heads, -1)),)
 
     @torch.compiler.disable  # compiled code would use the PyTorch fallbacks instead of the Triton kernels

@@ -1,7 +1,7 @@
 """Declare the `modular` architecture, which serves diffusers' modular pipelines, such as MiniMax-H3 and JoyAI-Echo.
 
-A modular pipeline is a sequence of steps that diffusers calls blocks, and each stage runs some of them (see `blocks.py`). Start at
-`kinds.py`, which has a row for each model.
+In diffusers, a modular pipeline is a sequence of "blocks", such as one that encodes the prompt. Each of our stages runs
+some of these blocks (see `blocks.py`). Start reading at `kinds.py`, which has a table with a row for each model.
 """
 
 from aiprod_components.architectures.hf.hub_folder import is_modular
@@ -10,13 +10,14 @@ from aiprod_components.families.architecture import COMMON_ARGS, Architecture, L
 from aiprod_components.families.base import RANDOM_WEIGHTS, Family
 from aiprod_components.stages import PROMPT_ENHANCER
 
-UNSUPPORTED_ARGS = ("depth_estimator", "pose_estimator")  # common family args that these models do not take
+# COMMON_ARGS are the args that an operator can give to a family of any architecture. Modular models lack these two.
+UNSUPPORTED_ARGS = ("depth_estimator", "pose_estimator")
 
 ARCHITECTURE = Architecture[Family](
     name="modular",
+    # This architecture serves a family whose arg `weights` names a modular pipeline.
     recognizes=lambda args: args.get("weights", RANDOM_WEIGHTS) != RANDOM_WEIGHTS and is_modular(args["weights"]),
     options=ModularOptions,
-    # The config args, common to all architectures, that this one accepts.
     common_args=tuple(each for each in COMMON_ARGS if each not in UNSUPPORTED_ARGS),
     make=Lazy(f"{__name__}.folder:make"),
     stages={  # each model's row in `kinds.py` names the networks of its stages

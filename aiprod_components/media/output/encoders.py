@@ -23,43 +23,41 @@ from aiprod_components.media.output.options import AUTO, PRESETS, Encoding
 log = logging.getLogger(__name__)
 
 BT709_MATRIX = 1  # FFmpeg's AVCOL_SPC_BT709
-# The CPU encoder gets one thread for this many rows of a frame. The thread count changes a file's bytes, so it must
-# not depend on the machine. Threads beyond the number of cores just sleep.
+# The CPU encoder gets one thread for every 64 lines of a frame's height. The thread count affects the file's bytes, so
+# the count must not depend on the machine's cores. If there are more threads than cores, the extra threads just sleep.
 LINES_PER_THREAD = 64
 MAX_THREADS = 8
 MAX_SESSIONS = 2  # concurrent NVENC sessions: each has a CUDA context, and so takes GPU memory
 
 CRF = 14.0  # the default constant rate factor (lower is better); visually lossless
-SMALL_PIXELS = 256 * 256  # up to this frame size the preset `auto` means `medium`, which costs little for such frames
-# Parameters for x264. Without `cpu-independent`, its output depends on what its memory held before.
+# With our preset `auto`, frames of up to this many pixels get the CPU encoder's preset `medium`, which is fast enough for them.
+SMALL_PIXELS = 256 * 256
+# Without `cpu-independent`, x264's output depends on leftover data in memory, and so can differ between runs.
 X264_PARAMS = "cpu-independent=1"
-# x264's options for large frames with the preset `auto`, chosen on real footage (benchmarks/server.md). At this
-# quality, a finer motion search gains less than lowering the CRF by 0.5 does.
+# x264's options for larger frames with the preset `auto`, chosen on real footage (benchmarks/server.md). They use the
+# simplest motion search (`me=dia`), and lower the CRF by 0.5. At this quality, that gains more than a finer search would.
 X264_AUTO_OPTIONS = {
     "preset": "veryfast",
     "crf": "13.5",
     "x264-params": f"{X264_PARAMS}:partitions=i8x8:me=dia:weightp=0",
     "thread_type": "frame",
 }
-# Parameters for x265. `info=0` keeps the processor's features out of the file's header.
+# Parameters for x265. `info=0` keeps the list of the CPU's features out of the file's header.
 X265_PARAMS = f"info=0:log-level=error:frame-threads=2:pools={MAX_THREADS}"
-X265_DELAY_FRAMES = 2  # a video of at most this many frames gets arbitrary decoding times from x265
+# For a video of at most this many frames, x265 returns arbitrary decoding timestamps (DTS), which we have to replace.
+X265_DELAY_FRAMES = 2
 
 
 @dataclass(frozen=True)
 class Codec:
-    """How to encode one codec.
+    """The encoders of one codec, with their settings."""
 
-    `on_cpu` and `on_gpu` are FFmpeg's encoders, `tag` is the codec's name in an mp4, and `profile` is for NVENC. The
-    CPU encoder gets `cpu_options` for all videos, and also `auto_options` for large frames with the preset `auto`.
-    """
-
-    on_cpu: str
-    on_gpu: str
-    tag: str
-    profile: str
-    cpu_options: Mapping[str, str]
-    auto_options: Mapping[str, str]
+    on_cpu: str  # the name of FFmpeg's encoder on the CPU
+    on_gpu: str  # the name of FFmpeg's NVENC encoder
+    tag: str  # the codec's name in an mp4
+    profile: str  # the codec profile that NVENC uses
+    cpu_options: Mapping[str, str]  # the CPU encoder's options for all videos
+    auto_options: Mapping[str, str]  # its further options for frames above SMALL_PIXELS with the preset `auto`
 
 
 CODECS = {

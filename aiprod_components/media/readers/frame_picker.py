@@ -1,6 +1,6 @@
 """Pick the frames of an uploaded video that are nearest to given times, and resize them.
 
-Runs in the sandbox, like `video_probe`.
+This code runs in the sandbox, the child process without rights that decodes uploads.
 """
 
 from collections.abc import Callable, Iterator
@@ -24,16 +24,17 @@ from aiprod_components.media.readers.video_probe import (
     too_large,
 )
 
-PickedFrames = Iterator[tuple[Image.Image, int]]  # images, each with the number of consecutive output frames that show it
-# A function that converts and resizes a frame, given the frame, the target (width, height) and its pixel aspect
-# ratio.
+# Pairs of an image and a count. (image, 3) means that the next 3 output frames all show this image.
+PickedFrames = Iterator[tuple[Image.Image, int]]
+# Converts and resizes a frame. The arguments are the frame, the target (width, height), and the frame's pixel aspect ratio.
 ResizeFrame = Callable[[VideoFrame, tuple[int, int], float], Image.Image]
-SKIPPED = Image.new("RGB", (0, 0))  # an empty image that stands in for frames before `start`, which need not be converted
+SKIPPED = Image.new("RGB", (0, 0))  # an empty image, yielded in place of a frame that the caller does not need
 
 
 def fit_frame(frame: VideoFrame, size: tuple[int, int], stretch: float) -> Image.Image:
-    """Convert a frame to sRGB of `size`, rotated and mirrored as its display matrix says. `stretch` is its pixel aspect ratio.
+    """Convert a frame to sRGB of `size`, rotated and mirrored as the video's metadata (its display matrix) says.
 
+    `stretch` is the frame's pixel aspect ratio: 1 for square pixels.
     Resizing comes first, since fewer pixels are quicker to convert and rotate.
     """
     width, height = reversed(size) if is_rotated_sideways(frame) else size
@@ -42,7 +43,7 @@ def fit_frame(frame: VideoFrame, size: tuple[int, int], stretch: float) -> Image
 
 
 def fit_mask_frame(frame: VideoFrame, size: tuple[int, int], stretch: float) -> Image.Image:
-    """Resize and rotate a frame of a mask video, with `fit_mask`."""
+    """Resize and rotate a frame of a mask video. The arguments are the same as for `fit_frame`."""
     width, height = reversed(size) if is_rotated_sideways(frame) else size
     return turn_upright(fit_mask(_with_alpha(frame), height=height, width=width, stretch=stretch), frame)
 
@@ -52,9 +53,10 @@ def pick_frames(
 ) -> PickedFrames:
     """Resample a video to `num_frames` frames that are `period` seconds apart, by picking the nearest frame for each.
 
-    Yields images of `size` (width, height), each with the number of consecutive output frames that show it. An image
-    is empty if only output frames before the index `start` show it.
-    Raises InvalidMediaError when the video is damaged, MemoryError at the sandbox's limit.
+    `data` is the video file, and `field` is the request's field that held it, for error messages. The images have `size`
+    (width, height). `start` is the index of the first output frame that the caller needs. To save work, an image that
+    is shown only before `start` is not converted, and SKIPPED takes its place.
+    Raises InvalidMediaError when the video is damaged, and MemoryError at the sandbox's memory limit.
     """
     with open_video(data, field=field) as (container, stream):
         frames = decode_frames(container, stream, field=field)

@@ -7,6 +7,7 @@ from urllib.parse import quote
 from deployments.service.documents.videos import StageLine, Video
 
 # The headers that `POST /v1/videos/sync` sends with a video file, each with its description for the OpenAPI document.
+# The last three are the headers that vLLM-Omni, another inference server, sends with a video.
 FILE_HEADERS = {
     "x-aiprod-video-id": "The video's id.",
     "x-aiprod-seed": "Its seed.",

@@ -1,9 +1,12 @@
-"""Run the sampler steps of several calls in parallel, each on a subgroup of the replica's ranks. `min_ranks` enables this.
+"""Run the sampler steps of several calls in parallel, each on a subgroup of the replica's ranks.
 
-A subgroup is a range of ranks, and a `Task` is one call. The compute thread chooses the steps
-(`scheduling/ranks.py`) and charges their time to the tenants.
-This process, which is rank 0, has one helper thread for each rank. A step runs in the thread of its subgroup's
-first rank. The thread for rank 0 computes; the other threads only wait for their rank's process.
+For example, a replica with four ranks can run one call on ranks 0-1 and another on ranks 2-3. The option `min_ranks`
+enables this. A `Task` is one call.
+
+This code runs in the process of rank 0. The replica's GPU thread (the "compute thread") chooses the next steps with
+`scheduling/ranks.py`, and charges their time to the tenants. It hands each step to a helper thread. There is one
+helper thread for each rank, and a step goes to the thread of its subgroup's first rank. The helper thread of rank 0
+computes on this process's GPU. The other helper threads only wait for the processes of their ranks.
 """
 
 import time
@@ -34,10 +37,10 @@ TimedResult = tuple[SteppedState, float]  # a step's result, and its duration in
 
 @dataclass(frozen=True)
 class _RankThread:
-    """The helper thread for the subgroups that begin at one rank, with its watchdog."""
+    """The helper thread of one rank, and the watchdog that notices if a step in that thread hangs."""
 
     watchdog: Watchdog
-    pool: ThreadPoolExecutor = field(default_factory=partial(ThreadPoolExecutor, 1, "rank"))
+    pool: ThreadPoolExecutor = field(default_factory=partial(ThreadPoolExecutor, 1, "rank"))  # one thread, named "rank"
 
 
 @dataclass(frozen=True)
@@ -45,7 +48,8 @@ class _StateHolder:
     """Records which subgroup holds a call's sampler state between two steps."""
 
     ranks: range
-    # This process has a complete copy of the state; otherwise the subgroup must return it before the call can move.
+    # Whether this process has a complete copy of the state too. If not, the subgroup must send the state back before
+    # the call can move to other ranks.
     is_whole: bool
 
 
@@ -54,7 +58,8 @@ class _MemoryShortage:
     """Records that a kind of step ran out of memory on a subgroup of some size."""
 
     ranks: int  # the size of that subgroup
-    until: float  # from this time on that size is tried again, since another process may have taken the memory
+    # When this record expires, by `time.monotonic`. The shortage may pass, because another process may have caused it.
+    until: float
 
 
 class SubgroupTasks:

@@ -1,4 +1,4 @@
-"""Describe completed one-frame jobs in the response format of OpenAI's images API."""
+"""Build responses in the format of OpenAI's images API. Each image is the result of one job: a video of a single frame."""
 
 from typing import Annotated, NotRequired
 
@@ -15,7 +15,7 @@ class Image(TypedDict):
     b64_json: NotRequired[str | None]
     url: NotRequired[str | None]
     revised_prompt: Annotated[str | None, Field(description="The enhanced prompt.")]
-    id: Annotated[str, Field(description="Its job, which the routes of videos know.")]
+    id: Annotated[str, Field(description="The id of the image's job, for use with `/v1/videos/{video_id}`.")]
     seed: int
     warnings: Annotated[list[str], Field(description="What differs from the request, or was not understood, in sentences.")]
 
@@ -23,19 +23,19 @@ class Image(TypedDict):
 class Images(TypedDict):
     """The images of one request. `id` is the id of the first image, and `warnings` collects the warnings of all images."""
 
-    id: Annotated[str, Field(description="That of the first image.")]
+    id: Annotated[str, Field(description="The id of the first image.")]
     created: int
     size: str
     output_format: str
-    warnings: Annotated[list[str], Field(description="Those of all images.")]
+    warnings: Annotated[list[str], Field(description="The warnings of all images.")]
     data: list[Image]
 
 
 def describe_image(job: Job) -> Image:
     """Describe the image of a completed job, without `b64_json` and `url`. The caller adds one of them."""
-    texts = (each.get("text") for each in job.receipts if each["stage"] == "prompt_enhancer")
-    made = video_object(job, position=None)
-    return Image(revised_prompt=next(texts, None), id=job.id, seed=made["seed"], warnings=made["warnings"])
+    enhanced_prompts = (each.get("text") for each in job.receipts if each["stage"] == "prompt_enhancer")
+    video = video_object(job, position=None)  # a completed job has no position in the queue
+    return Image(revised_prompt=next(enhanced_prompts, None), id=job.id, seed=video["seed"], warnings=video["warnings"])
 
 
 def describe_images(first: Job, images: list[Image]) -> Images:

@@ -1,21 +1,27 @@
-"""Read the lexicons from which captions are written. `lexicon/<language>.toml` holds a language's whole grammar as data.
+"""Read the lexicons from which the captions of the demo model's training clips are written.
+
+A *lexicon* is the file `lexicon/<language>.toml`, which holds a language's whole grammar as data. A caption describes a
+scene with one or two objects.
 
 A *slot* is an attribute of a scene that a caption can state, such as the colour. A lexicon has a word for each value
 of each slot.
 
-A *word* is a template, a list of synonyms (one is chosen at random), or a table of words. A table is looked up by the
-grammatical form, then by the noun's class (such as its gender), and then under `base`. That is how adjectives,
-articles and verbs agree with nouns.
+A *template* is plain text that may have placeholders:
 
-A *template* is text with placeholders. `{name}` inserts the word for a slot or for an entry of `[phrases]`.
-`{name_2}` does so for the second object. `{name:form}` asks for a grammatical form, which also applies to all words
-inside. `[a|b]` inserts the first alternative whose slots the caption states, or nothing.
+- `{name}` inserts the word for a slot, as in `{colour}`, or an entry of the lexicon's section `[phrases]`.
+- `{name_2}` does the same for the second object.
+- `{name:form}` asks for a grammatical form, such as a case. Placeholders within the inserted word inherit the form.
+- `[a|b]` inserts `a` if the caption states all slots that `a` uses. Otherwise it tries `b`. If neither fits, it inserts nothing.
+
+A *word* is a template, a list of synonyms (one is chosen at random), or a table of words. In a table, three keys are
+tried in turn: the grammatical form, the class of the object's noun (such as its gender), and `base`. That is how
+adjectives, articles and verbs agree with nouns.
 
 A *paradigm* is a table of endings. With `paradigms.o = {m = "o", f = "a"}`, the text `"roj~o"` is short for the word
 `{m = "rojo", f = "roja"}`.
 
-`rules` are regular expressions that are applied to the finished text, for what depends on neighbouring words, such as
-a/an.
+A lexicon's `rules` are regular expressions with replacements, which are applied to the finished text. They handle what
+depends on the next or previous word, such as "a" or "an".
 """
 
 import re
@@ -29,7 +35,7 @@ from typing import Any
 from aiprod.training.miniature.world import scenes as world
 from aiprod_components.files.text_files import read_text
 
-# Each slot and the values that a caption can state. "plain" is missing, since no caption says that there is no pattern.
+# Each slot and the values that a caption can state.
 SLOTS: dict[str, tuple[str, ...]] = {
     "shape": world.SHAPES,
     "colour": tuple(world.COLOURS),
@@ -37,7 +43,7 @@ SLOTS: dict[str, tuple[str, ...]] = {
     "motion": tuple(world.MOTIONS),
     "speed": world.SPEEDS,
     "background": tuple(world.BACKGROUNDS),
-    "pattern": world.PATTERNS[1:],
+    "pattern": world.PATTERNS[1:],  # without "plain": no caption says that there is no pattern
     "camera": tuple(world.CAMERAS),
     "relation": world.RELATIONS,
     "shape_2": world.SHAPES,
@@ -45,10 +51,11 @@ SLOTS: dict[str, tuple[str, ...]] = {
     "size_2": tuple(world.SIZES),
     "motion_2": tuple(world.MOTIONS),
 }
-PHRASINGS = ("seen", "held_out")  # the two sets of sentence patterns: for training, and for the quality report only
+# A lexicon has two sets of templates for whole captions. "seen" is for training, and "held_out" only for evaluation.
+PHRASINGS = ("seen", "held_out")
 SECOND_SUFFIX = "_2"  # suffix of the second object's slots
 WORD_SLOTS = tuple(slot for slot in SLOTS if not slot.endswith(SECOND_SUFFIX))  # the slots for which a lexicon has words
-OBJECT_SLOTS = tuple(slot for slot in WORD_SLOTS if slot + SECOND_SUFFIX in SLOTS)  # those of them that each object has
+OBJECT_SLOTS = tuple(slot for slot in WORD_SLOTS if slot + SECOND_SUFFIX in SLOTS)  # shape, colour, size and motion
 
 
 # --- words and templates
@@ -63,7 +70,10 @@ class Placeholder:
 
 @dataclass(frozen=True)
 class Template:
-    """Represents a template. Its text is the first alternative whose slots are all stated; an `optional` one may yield no text."""
+    """Represents a template. Its text is the first alternative that uses only slots which the caption states.
+
+    If no alternative fits, an `optional` template, such as `[a|b]`, yields no text.
+    """
 
     alternatives: tuple[tuple["str | Placeholder | Template", ...], ...]
     optional: bool
