@@ -1,7 +1,7 @@
-"""Set the precision of float32 matrix products (TF32 or full) for one block of code.
+"""Set the precision of float32 matrix products (TF32 or full) for the duration of a `with` block.
 
-torch has only one such setting per process, which other models and the caller's code share, so it is restored
-afterwards.
+PyTorch has only one such setting for the whole process. Other models and the caller's code depend on it too,
+so the setting is restored afterwards.
 """
 
 import threading
@@ -16,15 +16,16 @@ TF32: Precision = "high"
 FULL: Precision = "highest"
 
 _lock = threading.Lock()
-# The precision of each active `with` block; blocks of different threads may end in any order.
+# The precision of each open `with` block, the oldest first. This is a dict and not a stack, since the blocks of
+# different threads may end in any order.
 _open_blocks: dict[object, Precision] = {}
-_restore = ExitStack()  # puts back the settings that the process had before the first block
+_restore = ExitStack()  # closing it restores the settings that the process had before the first block
 
 
 @contextmanager
 def matmul_precision(precision: Precision) -> Iterator[None]:
-    """Set the precision, and restore the process's own when the last such block ends."""
-    block = object()
+    """Set the precision within a `with` block. When no such block is open any more, restore the original setting."""
+    block = object()  # a unique key for this block
     with _lock:
         if not _open_blocks:
             _remember_settings()
@@ -36,13 +37,14 @@ def matmul_precision(precision: Precision) -> Iterator[None]:
         with _lock:
             del _open_blocks[block]
             if _open_blocks:
-                torch.set_float32_matmul_precision(next(reversed(_open_blocks.values())))
+                newest_precision = next(reversed(_open_blocks.values()))
+                torch.set_float32_matmul_precision(newest_precision)
             else:
                 _restore.close()
 
 
 def allows_tf32() -> bool:
-    """Return whether the innermost open block has asked for TF32."""
+    """Return whether the newest open block, of any thread, has asked for TF32."""
     with _lock:
         return next(reversed(_open_blocks.values()), FULL) == TF32
 

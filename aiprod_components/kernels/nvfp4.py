@@ -1,7 +1,10 @@
 """Dequantize NVFP4 weights on any device, and provide the linear layer that computes with them.
 
-A value has four bits, and each block of 16 values in a row has an FP8 scale. The format has one more scale for the
-whole weight, which is stored here once per row. Weights quantized with AWQ also have a scale for each column.
+NVFP4 stores each value of a weight matrix as a 4-bit code. The value is the code's number times these scales:
+
+- `block_scale`: one FP8 number for each block of 16 values in a row.
+- `scale`: the format has one for the whole matrix. Here it is stored once for each row.
+- `column_scale`: one for each column. Only weights that were quantized with AWQ have it.
 """
 
 from functools import cache
@@ -26,8 +29,9 @@ def dequantize_nvfp4(
     dtype: torch.dtype,
 ) -> Float[Tensor, "M K"]:
     """Dequantize a weight to `dtype`. `codes` packs two 4-bit values per byte; `block_scale` holds FP8 values as raw bytes."""
-    build = _pairs if torch.compiler.is_compiling() else _cached_pairs
-    blocks = F.embedding(codes.int(), build(dtype, codes.device)).view(len(codes), -1, BLOCK)
+    # The lookup table turns each byte into its two numbers. It is cached, except while `torch.compile` traces.
+    get_table = _pairs if torch.compiler.is_compiling() else _cached_pairs
+    blocks = F.embedding(codes.int(), get_table(dtype, codes.device)).view(len(codes), -1, BLOCK)
     blocks.mul_((block_scale.view(torch.float8_e4m3fn).float() * scale)[:, :, None])
     weight = blocks.flatten(start_dim=1)
     return weight if column_scale is None else weight.mul_(column_scale)

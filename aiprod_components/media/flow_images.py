@@ -10,9 +10,11 @@ from torch.nn.functional import interpolate
 
 from aiprod_components.values import VideoShape
 
-FULL_SPEED = 2.0  # the speed, in frame heights per second, from which on flow is drawn at full brightness
+FULL_SPEED = 2.0  # in frame heights per second; motion that is at least this fast is drawn at full brightness
 MAX_GAIN = 2.5  # max factor by which `brighten` scales colours
-HUES = (0, 4, 2)  # where red, green and blue are on the circle of hues, in sixths of a turn
+# The hue offsets of the red, green and blue channels, in sixths of a turn. A channel is at its peak where the
+# motion's direction plus this offset is a whole number of turns.
+HUES = (0, 4, 2)
 
 
 def draw_flow(
@@ -20,8 +22,11 @@ def draw_flow(
 ) -> UInt8[Tensor, "B T H W 3"]:
     """Draw the flow from each frame to the next: the hue is the direction, the brightness the square root of the speed.
 
-    Right is red, down yellow-green, left cyan, up violet, and no motion is black. The scale does not depend on the clip.
-    `hidden` (occluded) pixels are white. `height` is the video's height in pixels, if the flow has a lower resolution.
+    Right is red, down yellow-green, left cyan, up violet, and no motion is black. The same speed has the same
+    brightness in every clip. The pixels that `hidden` marks as occluded are white.
+
+    The flow's vectors are in pixels of the video. If `flow` has a lower resolution than the video, pass the video's
+    `height`.
     """
     right, down = flow.float().unbind(dim=2)
     speed = torch.hypot(right, down) * frame_rate / (height or flow.shape[3])
@@ -36,9 +41,10 @@ def draw_flow(
 
 
 def draw_grids(grids: Float[Tensor, "F h w 2"], *, start: int, video: VideoShape) -> UInt8[Tensor, "1 T H W 3"]:
-    """Draw a coarse flow at the size of `video`, from frame `start` on. Each vector fills an equal cell of the frame.
+    """Draw coarse flow as images with the size and length of `video`, beginning with the flow of frame `start`.
 
-    There is one grid less than there are frames, so the last frame repeats the last grid.
+    Each of `grids` is the flow from one frame to the next, as h x w vectors. A vector colours one cell of the image.
+    The last frame has no next frame, so it repeats the last grid.
     """
     flow = rearrange(torch.cat([grids, grids[-1:]])[start : start + video.num_frames], "t h w xy -> t xy h w")
     cells = draw_flow(flow[None], frame_rate=video.frame_rate, height=video.height)

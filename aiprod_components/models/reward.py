@@ -1,6 +1,7 @@
 """Define the reward model of the demo model `miniature`, whose videos show simple shapes on a plain background.
 
-The network finds each frame's object and how badly it is drawn (its defects, here "faults"), and scores the clip from statistics of both.
+Each frame shows one object. The network predicts where the object is (`cover`), and how badly it is drawn
+(`faults`). A clip's score is computed from statistics of these two predictions over all its frames.
 """
 
 from itertools import pairwise
@@ -15,7 +16,7 @@ from torch import Tensor, nn
 from aiprod_components.models.configs import RewardConfig
 from aiprod_components.values import VideoShape
 
-CELL = 4  # side in pixels of a cell of `cover`, the map of where the object is
+CELL = 4  # the map of where the object is has one value for each cell of CELL x CELL pixels
 MIN_CONTRAST = 0.2  # frames are normalized by at least this contrast, so that the noise of an empty frame is not amplified
 WORST_PART_DIVISOR = 6  # `summarize` also averages the faults over the worst 1/6 of the frames
 STATISTICS = 8  # number of statistics that `summarize` returns
@@ -26,7 +27,9 @@ class FrameReading(NamedTuple):
 
     features: Float[Tensor, "N D"]  # the pooled features from which the faults are predicted
     cover: Float[Tensor, "N h w"]  # a coarse map of where the object is
-    faults: Float[Tensor, "N F"]  # log-scaled: the outline's error, stray colours, then the distance from each known shape
+    # The defects, on a log scale. Column 0 is the outline's error, and column 1 measures stray colours.
+    # Each further column is the distance from one of the shapes that the model knows.
+    faults: Float[Tensor, "N F"]
 
 
 class RewardHead(nn.Module):
@@ -36,23 +39,27 @@ class RewardHead(nn.Module):
         super().__init__()
         self.config = config
         fine, middle, coarse = config.widths
+        # The input has the 4 channels that `prepare` returns. Each level halves the height and the width.
         self.levels = nn.ModuleList([_level(4, fine), _level(fine, middle, middle), _level(middle, coarse, coarse, coarse)])
         self.cover = nn.Conv2d(middle, 1, 1)
         self.attention = nn.Conv2d(coarse, 1, 1)
+        # The input is the last level pooled in two ways, by attention and by maximum. `FrameReading` lists the outputs.
         self.faults = nn.Sequential(nn.Linear(2 * coarse, 2 * coarse), nn.SiLU(), nn.Linear(2 * coarse, 2 + config.shapes))
-        self.verdict = nn.Linear(STATISTICS, 1)
+        self.verdict = nn.Linear(STATISTICS, 1)  # the logit of the clip's score
 
     def prepare(self, frames: UInt8[Tensor, "N H W 3"]) -> Float[Tensor, "N 4 h w"]:
-        """Resize frames, and return each pixel's RGB difference from the background colour, with its norm as a fourth channel.
+        """Resize frames, and convert them to the network's four input channels.
 
-        All four are divided by the frame's largest norm.
+        Three channels are each pixel's RGB difference from the background colour. The fourth is the norm of that
+        difference. All four are divided by the frame's largest norm.
         """
-        rows = self.config.rows
-        size = rows, max(round(rows * frames.shape[2] / frames.shape[1]), 2 * CELL)
+        height = self.config.rows
+        size = height, max(round(height * frames.shape[2] / frames.shape[1]), 2 * CELL)  # keeps the aspect ratio
         pixels = F.adaptive_avg_pool2d(rearrange(frames.to(self.verdict.weight.device), "n h w c -> n c h w") / 255, size)
-        difference = pixels - pixels[..., ::CELL, ::CELL].flatten(2).median(dim=2).values[..., None, None]
-        length = difference.square().sum(dim=1, keepdim=True).sqrt()
-        return torch.cat([difference, length], dim=1) / length.amax(dim=(2, 3), keepdim=True).clamp(min=MIN_CONTRAST)
+        background = pixels[..., ::CELL, ::CELL].flatten(2).median(dim=2).values  # each frame's median colour
+        difference = pixels - background[..., None, None]
+        norm = difference.square().sum(dim=1, keepdim=True).sqrt()
+        return torch.cat([difference, norm], dim=1) / norm.amax(dim=(2, 3), keepdim=True).clamp(min=MIN_CONTRAST)
 
     def forward(self, x: Float[Tensor, "N 4 H W"]) -> FrameReading:
         maps = list[Tensor]()

@@ -1,5 +1,6 @@
-"""Define the pipeline `remote`, which forwards a request to another server. That server's model uses its own schedule
-and guidance.
+"""Define the pipeline `remote`, which forwards a request to another server.
+
+The model on that server uses its own noise schedule and guidance.
 """
 
 from collections.abc import Collection, Mapping
@@ -13,14 +14,15 @@ from aiprod_components.pipelines.request.mixins import AsMp4, FromImage, Prompte
 from aiprod_components.pipelines.request.video_request import check_steps, check_text
 from aiprod_components.plan import PlanBuilder
 
-# Sent for "no negative prompt". Servers treat an empty form field as missing, and would use their own default.
+# What is sent to the remote server for "no negative prompt". An empty string would not do: servers treat an
+# empty form field as missing, and use their default negative prompt.
 BLANK = " "
 
 
 class Remote(AsMp4, FromImage, Prompted, frozen=True):
     """Text (and a first frame) to a video, as the server of the model makes it."""
 
-    refines: ClassVar[bool] = False
+    refines: ClassVar[bool] = False  # this pipeline has no stage 2
     pipeline: Literal["remote"] = "remote"
     num_frames: int = Field(description="Number of frames. The model may make a few more or less.")
     negative_prompt: str | None = Field(default=None, description="What to avoid; empty: nothing. Default: the server's.")
@@ -36,7 +38,11 @@ class Remote(AsMp4, FromImage, Prompted, frozen=True):
         return {"negative_prompt": None, "num_inference_steps": None, "guidance_scale": None}
 
     def drop_unused_defaults(self, given: Collection[str]) -> Self:
-        """Tell an empty negative prompt (stored as `BLANK`) from an omitted one (stored as "", for the server's default)."""
+        """Return the request with its negative prompt in the form that is stored.
+
+        `given` names the fields that the client has set. If the client set an empty negative prompt, `BLANK` is
+        stored. If the client set none, "" is stored, which selects the remote server's default.
+        """
         is_emptied = "negative_prompt" in given and self.negative_prompt == ""
         stored = BLANK if is_emptied else (self.negative_prompt or "")
         return self.model_copy(update={"negative_prompt": stored})
@@ -46,9 +52,10 @@ class Remote(AsMp4, FromImage, Prompted, frozen=True):
         return self.negative_prompt
 
     def check_shape(self, family: Family) -> None:
-        """Check the nearest supported shape instead of the request's own.
+        """Round the size and length to the nearest that the model supports, and check the rounded values.
 
-        A stored job may have been accepted when the model's `size_multiple` was smaller.
+        The remote server gets the rounded values too. Rounding matters for a stored job, since the model's
+        `size_multiple` may have been raised after the job was accepted.
         """
         super(Remote, self.fitted(family)).check_shape(family)
 

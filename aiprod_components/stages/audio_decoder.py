@@ -29,12 +29,17 @@ class BaseAudioDecoder:
 
     @torch.inference_mode()
     def compute(self, call: DecodeAudio | DecodeAudioFile, progress: Progress) -> Waveform | UnfinishedResult[Video]:
-        """Decode the audio. An audio-only request gets an `UnfinishedResult`, which a CPU thread then encodes as a file."""
+        """Decode the audio on the device.
+
+        `DecodeAudio` asks for the waveform. `DecodeAudioFile` asks for an audio file, whose encoding needs no GPU.
+        So the encoding is left to a CPU thread, by returning an `UnfinishedResult`.
+        """
         audio = self._decode(_audio_of(call))
         progress.advance(1, 1)
         if not isinstance(call, DecodeAudioFile):
             return audio
         rate = audio.sample_rate
+        # The arguments are the result's pieces (here only one), the function that finishes it, and the pieces' size.
         return UnfinishedResult([audio.samples], lambda pieces: _make_audio_file(Waveform(next(pieces), rate), call), audio.samples.nbytes)
 
     def _decode(self, audio: Float[Tensor, "1 A L F"]) -> Waveform:
@@ -42,19 +47,23 @@ class BaseAudioDecoder:
 
 
 def _audio_of(call: DecodeAudio | DecodeAudioFile) -> Float[Tensor, "1 A L F"]:
-    """Return the latents to decode. The chunks of a long video are concatenated, without the latents that each repeats.
+    """Return the latents to decode. For a long video, concatenate the audio latents of its clips.
 
-    If the chunks were decoded separately, each would begin and end as if in silence, which is heard as clicks.
+    A clip may begin by repeating the end of the previous clip, and those repeated latents are dropped.
+    If the clips were decoded separately, each would begin and end as if in silence, which is heard as clicks.
     """
     if isinstance(call, DecodeAudioFile):
         return cast(AudioLatents, call.audio).audio
     clips = [cast(Tensor, cast(Latents, clip).audio) for clip in call.clips]
-    # `call.heard` has, for each chunk, the number of latents that the previous chunk has already covered.
+    # `call.heard` has a number for each clip: how many of its first latents are repeated.
     return torch.cat([clip[:, :, repeated:] for clip, repeated in zip(clips, call.heard, strict=True)], dim=2)
 
 
 def _make_audio_file(audio: Waveform, call: DecodeAudioFile) -> Video:
-    """Trim the audio, or pad it with silence, to the length of `call.video`, and encode it. The digest is that of the samples."""
+    """Trim the audio, or pad it with silence, to the length of `call.video`, and encode it as a file.
+
+    The class `Video` holds audio files too. Its digest is the hash of the samples, not of the encoded file.
+    """
     length = round(call.video.seconds * audio.sample_rate)
     samples = audio.samples[:, :, :length]
     fitted = torch.nn.functional.pad(samples, (0, length - samples.shape[2]))

@@ -15,7 +15,8 @@ from torch import Tensor
 MAX_SPARE_BYTES = 800_000_000  # max total size of the free buffers; five seconds of 1080p
 SMALL_BYTES = 1_000_000  # smaller buffers are not pooled, because the allocator reuses them anyway
 
-# Free buffers by id, the oldest first. No lock: the garbage collector may return a block at any time, in any thread.
+# The pool of free buffers, by `id()`, the oldest first. It has no lock, since that could deadlock: the garbage
+# collector may call `_give_back` at any time, even in a thread that already holds the lock.
 _spare: dict[int, NDArray[np.uint8]] = {}
 
 
@@ -28,23 +29,26 @@ def to_host(pixels: UInt8[Tensor, "*shape"]) -> UInt8[Tensor, "*shape"]:
 
 def borrow(nbytes: int) -> UInt8[Tensor, "N"]:
     """Return an uninitialized buffer. It goes back to the pool when no tensor or array views it any more."""
-    block = _take(nbytes)
-    lent = block.view()  # this view lives as long as the tensor's storage
-    weakref.finalize(lent, _give_back, block)
-    return torch.from_numpy(lent)
+    buffer = _take(nbytes)
+    # The tensor's storage keeps this view alive. So the view is collected when the storage's last user is gone.
+    view = buffer.view()
+    weakref.finalize(view, _give_back, buffer)
+    return torch.from_numpy(view)
 
 
 def _take(nbytes: int) -> NDArray[np.uint8]:
-    for key, block in _spare.copy().items():
-        if block.nbytes == nbytes and _spare.pop(key, None) is not None:
-            return block
+    for key, buffer in _spare.copy().items():
+        # `pop` returns None if another thread has just removed this buffer.
+        if buffer.nbytes == nbytes and _spare.pop(key, None) is not None:
+            return buffer
     return np.empty(nbytes, dtype=np.uint8)
 
 
 def _give_back(block: NDArray[np.uint8]) -> None:
+    """Put the buffer `block` into the pool. Drop the oldest buffers if the pool then exceeds MAX_SPARE_BYTES."""
     _spare[id(block)] = block
-    total = 0
-    for key, each in reversed(_spare.copy().items()):
-        total += each.nbytes
-        if total > MAX_SPARE_BYTES:
+    total_bytes = 0
+    for key, spare in reversed(_spare.copy().items()):
+        total_bytes += spare.nbytes
+        if total_bytes > MAX_SPARE_BYTES:
             _spare.pop(key, None)

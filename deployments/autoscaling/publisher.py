@@ -1,4 +1,4 @@
-"""Publish the seconds of work that queued and running jobs still need of each stage, for the autoscaling policy."""
+"""Tell the autoscaling policy how many seconds of work each stage still has to do for queued and running jobs."""
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
@@ -11,45 +11,53 @@ from deployments.jobs.live import LiveJobs, NewJobs, StartedJob, UnreadLines
 from deployments.jobs.work import Task, from_text
 from deployments.scheduling.policy import family_of
 
-MAX_JOBS_PER_QUERY = 200  # max completed jobs read in one query; a new dispatcher learns the stages' speeds from this many
-DEADLINE_FRACTION = 0.9  # aim to finish a batch within this fraction of the time to its deadline; the rest covers wrong estimates
-NO_HOSTS: Mapping[str, str] = {}  # the default of `hosts`: no stage runs in a shared process
+# The max number of completed jobs that one query reads. A new dispatcher therefore learns the stages' speeds
+# from this many jobs.
+MAX_JOBS_PER_QUERY = 200
+# A batch of jobs should finish within this fraction of the time to its deadline. The rest covers wrong estimates.
+DEADLINE_FRACTION = 0.9
+NO_HOSTS: Mapping[str, str] = {}  # the default for `publish`: no stage runs in a shared process
 
 
 class LiveWorkPublisher:
     """Reads the job table, and writes one record of pending work for each Serve application.
 
-    Every dispatcher has a publisher. All read the same table, so it does not matter which of them wrote last, or if one stops.
+    Every dispatcher has a publisher. All publishers read the same table, so it does not matter which one wrote
+    last, or if one stops. `write` stores a record, given the application's name and the record.
     """
 
     def __init__(self, jobs: LiveJobs, families: Collection[str], write: Callable[[str, LiveWork], None]) -> None:
         self._write = write
         self._jobs = jobs
         self._families = families
-        self._rates = Rates()
-        self._learned_at = 0.0  # completion time of the last job that `_rates` includes
+        self._rates = Rates()  # the stages' speeds, learnt from completed jobs
+        self._learned_at = 0.0  # when the last of those jobs completed
 
     def publish(self, hosts: Mapping[str, str] = NO_HOSTS) -> None:
-        """Update the records. Blocks: call it in a thread.
+        """Update the records. This method blocks, so call it in a thread.
 
-        `hosts` maps each stage (FAMILY.STAGE) that runs in a shared process to that process's application.
-        A family without a completed job gets no record, since the speed of its stages is unknown. Serve's own
-        policy decides then.
+        `hosts` lists the stages that run in a shared process. It maps FAMILY.STAGE to the name of the Serve
+        application of that process.
+
+        An application gets no record until one of its families has completed a job, since the stages' speeds
+        are unknown before that. Serve's own autoscaling policy decides meanwhile.
         """
         self._learn()
-        work = self._live_work()
-        # The families whose stages each application runs. A family's own application has the family's name.
-        served = {family: {family} for family in self._families}
-        for stage_id, host in hosts.items():
-            served.setdefault(host, set()).add(family_of(stage_id))
-        for application, families in served.items():
+        work_by_family = self._live_work()
+        # Find the families whose stages each application runs. A family's own application has the family's name.
+        families_by_application = {family: {family} for family in self._families}
+        for stage_id, shared_application in hosts.items():
+            families_by_application.setdefault(shared_application, set()).add(family_of(stage_id))
+        for application, families in families_by_application.items():
             if any(map(self._rates.has_timings, families)):
-                groups = [
-                    each._replace(seconds=_by_deployment(each.seconds, family, hosts, application))
+                # A job group holds jobs that still need the same stages. Its seconds are listed by stage,
+                # and are regrouped by deployment here, since deployments are what Serve scales.
+                job_groups = [
+                    job_group._replace(seconds=_by_deployment(job_group.seconds, family, hosts, application))
                     for family in sorted(families)
-                    for each in work.get(family, ())
+                    for job_group in work_by_family.get(family, ())
                 ]
-                self._write(application, tuple(groups))
+                self._write(application, tuple(job_groups))
 
     def _learn(self) -> None:
         """Update the stages' speeds from the jobs that have completed since the last call."""

@@ -1,7 +1,10 @@
-"""Measure each stage's utilization, waiting times and downstream stages, from the steps that a dispatcher sends and their reports.
+"""Measure how busy each stage is, how long steps wait for it, and which stages get its results.
 
-The timings of finished steps would not be enough: a large model's step takes minutes, and a cancelled one leaves none.
-Replicas are not queried, since any call wakes a stage that is scaled to zero. All times use the dispatcher's clock.
+The dispatcher notes when it sends each step. While the step runs, its replica sends progress reports, which say
+for how many seconds the step has used the device. All points in time are read from the dispatcher's clock.
+
+The timings of finished steps alone would not be enough: a large model's step takes minutes, and a cancelled step
+leaves no timings. The dispatcher does not ask the replicas either, since any call wakes a stage that is scaled to zero.
 """
 
 import time
@@ -15,7 +18,8 @@ from aiprod_components.plan import split_stage_id
 from deployments.jobs.records import StepReceipt
 from deployments.messages.activity import WINDOW_SECONDS, Activity, SentStep, StepState
 
-# A running step sends its first report only after a delay. So a shorter silence than this is not counted as waiting.
+# A step without a progress report counts as waiting only once this time has passed since it was sent. Before that, it may
+# already be running, since the first report comes with a delay.
 MIN_COUNTED_WAIT_SECONDS = 1.0
 
 FamilyAndStage = tuple[str, str]  # a family and its stage
@@ -54,7 +58,10 @@ class TimedStep:
         self.points.append(ProgressPoint(at, worked))
 
     def busy_seconds(self, since: float, until: float) -> float:
-        """Return the time on the device within a period, spread evenly between two reports."""
+        """Return the seconds that the step spent on its device between the times `since` and `until`.
+
+        The work between two reports is assumed to be spread evenly over the time between them.
+        """
         points = self.points
         if self.receipt is not None:  # reports may have included work on the host
             points = [ProgressPoint(at, min(worked, self.receipt["run_seconds"])) for at, worked in points]

@@ -1,6 +1,7 @@
-"""Add up what the jobs of a period have used, by tenant, key, end user, model and day.
+"""Make usage reports: add up the cost and GPU time of a period's jobs, by tenant, key, end user, model and day.
 
-It reads the rows of `analytics.py`, which outlive the jobs. A job counts when it ends.
+The numbers come from the tables `ended_jobs` and `ended_steps`. `analytics.py` writes their rows when a job ends,
+and the rows remain after the job is deleted. A job belongs to the period in which it ended.
 """
 
 from collections.abc import Mapping, Sequence
@@ -18,7 +19,7 @@ from deployments.jobs.db.database import Database
 from deployments.jobs.records import FINAL
 from deployments.jobs.tables import api_keys, ended_jobs, ended_steps
 
-MAX_ROWS = 100_000  # per report, since it is held in memory
+MAX_ROWS = 100_000  # the max number of rows in a report, since a whole report is held in memory
 # The names that a report can be grouped or filtered by, each with its column.
 GROUPS = {
     "tenant": ended_jobs.c.tenant,
@@ -43,7 +44,7 @@ class UsageRow(TypedDict):
     completed: int
     failed: int
     cancelled: int
-    # In thousands of tokens that pass through a network, weighted by the network's cost.
+    # The unit of `cost` is 1000 tokens that pass through a network. Tokens of a more expensive network count more.
     cost: Annotated[float, Field(description="Predicted work; of cancelled jobs the part done.")]
     replica_seconds: float
     gpu_seconds: float

@@ -1,4 +1,4 @@
-"""Await work that runs in a thread. A cancelled caller still waits until the thread has stopped that work."""
+"""Await work that runs in another thread. If the awaiting task is cancelled, it still waits until the work has stopped."""
 
 import asyncio
 from collections.abc import Callable
@@ -10,22 +10,26 @@ T = TypeVar("T")
 
 
 async def await_thread(work: Future[T], *, on_cancel: Callable[[], None]) -> T:
-    """Return the work's result. When cancelled, call `on_cancel`, which should stop the work, and wait until it has ended."""
+    """Return the result of `work`.
+
+    If the awaiting task is cancelled, call `on_cancel`, which should tell the thread to stop. Then wait until the
+    work has ended, and only then raise CancelledError.
+    """
     waiting = asyncio.wrap_future(work)
     try:
         return await asyncio.shield(waiting)
     except asyncio.CancelledError:
         on_cancel()
-        work.cancel()  # takes effect only when it has not begun
+        work.cancel()  # takes effect only if the work has not begun
         while not waiting.done():
-            with suppress(asyncio.CancelledError):  # cancelled again
+            with suppress(asyncio.CancelledError):  # keep waiting even if the task is cancelled again
                 await asyncio.wait([waiting])
         if not waiting.cancelled():
-            waiting.exception()  # mark it as read, else asyncio logs it
+            waiting.exception()  # asyncio would log an exception that nobody has retrieved
         raise
 
 
 def fail_if_pending(answer: Future[Any], error: Exception) -> None:
-    """Answer with an error, unless another thread has answered or cancelled."""
+    """Set `error` as the future's exception, unless another thread has already completed or cancelled the future."""
     with suppress(InvalidStateError):
         answer.set_exception(error)

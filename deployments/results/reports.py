@@ -15,18 +15,24 @@ from deployments.storage.stores import Storage
 
 
 def record_reports(reports: Iterable[Report], storage: Storage) -> None:
-    """Add the reported results to the index: cached step results (`kept_bytes`), and finished videos (`published`)."""
+    """Add to the index the results that these reports announce.
+
+    A result is either a step's output in the result cache (`report.kept_bytes` is its size), or the files of a
+    finished video (`report.published`).
+    """
     results: dict[Key, CachedResult] = {}
     for report in reports:
         job = report.job
         if report.kept_bytes:
             receipt = dict(report.receipt or {})
-            # A language model's text and warning go into the index, so that a cache hit has them without reading the file.
+            # A step that runs a language model has a text, such as an enhanced prompt, and perhaps a warning.
+            # The index stores both, so that a cache hit need not read the result's file.
             texts = {name: receipt[name] for name in ("text", "warning") if receipt.get(name)}
             results[_key_of(report)] = CachedResult(job.location, report.kept_bytes, texts)
         is_signed = job.publish is not None and job.publish.provenance is not None
-        # A signed video contains its job's id, so no other request can reuse it.
+        # A video that is signed with its provenance contains its job's id, so no other request can reuse it.
         if report.published is not None and not is_signed:
+            # The size is 0, since files in a job's folder do not count towards the result cache's size.
             results[_key_of(report)] = CachedResult(
                 report.published.prefix, 0, asdict(report.published) | remote_shape_fields([report.receipt])
             )
@@ -34,9 +40,10 @@ def record_reports(reports: Iterable[Report], storage: Storage) -> None:
 
 
 def index_or_discard_results(reports: Sequence[Report], storage: Storage) -> None:
-    """Index the reported results of one attempt that still have an owner, and delete the files of the others.
+    """Index the results that one attempt has reported, and delete the results that no job owns any more.
 
-    A result can lose its owner because a job may be deleted while its stages are still writing and reporting.
+    A job owns the results that its plan needs. A job may be deleted while its stages are still writing, so a
+    reported result may have no owner left.
     """
     claim = reports[0].job.claim
     job = storage.jobs.get(claim.id)
@@ -47,7 +54,8 @@ def index_or_discard_results(reports: Sequence[Report], storage: Storage) -> Non
         if any(report.published is not None for report in reports):
             storage.artifacts.delete_under(video_prefix(claim.id, claim.attempt))
         reports = [report for report in reports if report.published is None]
-    # Record first: if an owner is deleted after the check below, that deletion finds the rows.
+    # Record the results before checking their owners. If a job is deleted just after the check, its deletion
+    # then finds the results in the index, and removes them.
     record_reports(reports, storage)
     index = ResultIndex(storage.database)
     keys = set(map(_key_of, reports))

@@ -1,7 +1,8 @@
 """Define the layout planner's input: the memory and time that each stage of each model takes.
 
-Seconds and streamed bytes are averaged over all videos of the traffic, including those of other models. So a model
-that gets a third of the requests is listed with a third of its time per video.
+Seconds, and the bytes that are copied from RAM to the GPU, are given per video. They are averaged over all videos
+that the server is expected to make, including the videos of other models. For example, if a model gets a third of
+the requests and a stage takes 30 seconds for each, that stage is listed with 10 seconds.
 """
 
 from collections.abc import Iterable, Mapping
@@ -14,21 +15,25 @@ from aiprod_components.families.options import FLOAT8, FLOAT8_PRODUCTS, GROUP_OF
 from aiprod_components.files.written_values import Strict
 from aiprod_components.models.tile_choice import WORKSPACE_FACTOR
 
-USUAL_BATCH = 4  # assumed batch size of a sampler under a full queue; the requests of a batch share its kernel launches
+# The batch size that a denoising stage is assumed to reach while its queue is full. Batching saves time, since
+# the requests of a batch share their kernel launches.
+USUAL_BATCH = 4
 DATA_SHEET_SOURCE = "computed from the GPUs' data sheets, not measured"  # a value for `Costs.source`
 
 
 def computed_from(gpus: Iterable[GPUKind]) -> str:
-    """Return a phrase for reports that says where the estimated times for these GPUs come from."""
+    """Return a phrase that tells the user where the estimated times for these GPUs come from."""
+    # `gpu.report` is the path of a file with speeds that `aiprod doctor --gpu` has measured.
+    # The dict serves as an ordered set.
     sources = {f"the speeds in {gpu.report}" if gpu.report else "the GPUs' data sheets": None for gpu in gpus}
     return f"computed from {' and '.join(sources)}, not measured"
 
 
 class RunMode(Strict):
-    """One way to run a stage, such as with one VAE tile size. Ways trade memory for time."""
+    """One way to run a stage, such as with one VAE tile size. A mode that needs less memory takes more time."""
 
     working: float  # bytes of GPU memory beyond the weights
-    seconds: Mapping[str, float]  # on each GPU model, by its key `GPUKind.timing_key`
+    seconds: Mapping[str, float]  # the time on each kind of GPU; the keys are values of `GPUKind.timing_key`
 
 
 class StageCost(Strict):

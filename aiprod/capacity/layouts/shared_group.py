@@ -1,7 +1,10 @@
-"""Model a shared process that spans several GPUs (a group of ranks). Its samplers and its VAE decoder each use all ranks.
+"""Estimate the memory and time of a "shared group": a replica that serves several stages and spans several GPUs.
 
-The other stages run either in pools on other GPUs, or on the first rank. The first rank swaps weights to RAM when
-its GPU is full, as any shared process does. The other ranks ("followers") never swap weights.
+The group has one rank for each GPU. The denoising stages and the VAE decoder compute on all ranks together.
+The other stages run either on the first rank, or in their own pools on other GPUs.
+
+When the first rank's GPU is full, that rank swaps idle weights to RAM, as any shared process does.
+The other ranks ("followers") never swap weights.
 """
 
 from collections.abc import Mapping
@@ -20,7 +23,7 @@ MULTI_GPU_STAGES = (*SAMPLING_STAGES, "vae_decoder")  # the stages that use all 
 
 @dataclass(frozen=True, eq=False)
 class SharedGroup(Process):
-    """Describes the group as one of its ranks. The seconds in its `stages` are those that the whole group takes."""
+    """Describes a shared group. Its memory is that of one rank, but its stages' seconds are those of the whole group."""
 
     single_gpu_seconds: float = 0.0  # the total seconds of the same stages on a single GPU
 
@@ -30,13 +33,18 @@ class SharedGroup(Process):
         return Process(self.name, {stage_id: cost for stage_id, cost in self.stages.items() if stage_id.stage in MULTI_GPU_STAGES})
 
     def fits(self, gpu: GPUKind) -> bool:
-        """Return whether the first rank fits with swapping, and a follower with all its weights loaded."""
+        """Return whether every rank fits on such a GPU. The first rank may swap weights, but a follower holds all of its own."""
+        # `exchange` is the bytes of NCCL's buffers, and `working` the bytes that a stage needs beyond its weights.
         return gpu.fits(self.min_bytes) and gpu.fits(self.exchange + self.follower.weights + self.follower.working)
 
     def time_on(self, gpu: GPUKind, budget: float) -> GPUTime:
-        """Return the GPU time of a video, which occupies all ranks. Time beyond the work of a single GPU counts as waiting."""
-        occupied = self.ranks * super().time_on(gpu, budget).total
-        return GPUTime(min(self.single_gpu_seconds, occupied), max(occupied - self.single_gpu_seconds, 0.0))
+        """Return the GPU seconds of one video, summed over all ranks. `budget` is the working memory in bytes.
+
+        For example, a video takes 10 seconds on one GPU, and 3 seconds on 4 ranks. The ranks are then occupied for
+        12 GPU seconds, of which 10 count as computing and 2 as waiting.
+        """
+        occupied_seconds = self.ranks * super().time_on(gpu, budget).total
+        return GPUTime(min(self.single_gpu_seconds, occupied_seconds), max(occupied_seconds - self.single_gpu_seconds, 0.0))
 
     def ram_weights_on(self, gpu: GPUKind) -> float:
         """Return the bytes of weights that stay in RAM, averaged over the ranks."""
@@ -48,8 +56,10 @@ class SharedGroup(Process):
 
     def _budget_of(self, cost: StageCost, gpu: GPUKind) -> float:
         """Return the bytes of working memory that a stage gets for VAE tiles."""
-        # Subtract NCCL's buffers as a real replica does, which does not know whether its GPUs have NVLink.
+        # Subtract the size that NCCL's buffers have with NVLink, even if these GPUs have none. A real replica does
+        # the same, since it does not know whether its GPUs have NVLink.
         memory = gpu.memory_gb * 1e9 - exchange_bytes(self.ranks)
+        # `own` is the weights that cannot be swapped out: this stage's, or a follower's if those are larger.
         return budget_in_shared_process(memory, weights=self.weights, own=max(cost.weights, self.follower.weights)).planned
 
     def _mean(self, first: float, other: float) -> float:

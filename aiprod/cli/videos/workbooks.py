@@ -1,4 +1,8 @@
-"""Read the filled cells of a workbook's visible sheets as text, with calamine in a child process."""
+"""Read the non-empty cells of a spreadsheet file (a workbook) as text.
+
+The library calamine does the reading. It aborts its process when memory runs out, so it runs in a child process
+(`workbook_process.py`).
+"""
 
 import json
 import subprocess
@@ -18,8 +22,9 @@ MEMORY_PER_BYTE = 200
 
 def read_workbook(path: Path, say: Callable[[str], object]) -> dict[str, Sheet]:
     """Return the visible sheets by name. `say` prints a warning for the user. Raises InvalidRequestError."""
-    memory = BASE_MEMORY + MEMORY_PER_BYTE * (path.stat().st_size if path.is_file() else 0)
-    command = [sys.executable, "-P", workbook_process.__file__, str(path), str(memory)]
+    max_bytes = BASE_MEMORY + MEMORY_PER_BYTE * (path.stat().st_size if path.is_file() else 0)
+    # `-P` keeps the script's folder out of `sys.path`, where its files could shadow other modules.
+    command = [sys.executable, "-P", workbook_process.__file__, str(path), str(max_bytes)]
     child = subprocess.run(command, capture_output=True, check=False)
     if child.returncode == workbook_process.UNREADABLE:
         message = f"{path} cannot be read as a workbook ({json.loads(child.stdout)}); save it again as .xlsx, or as CSV"
@@ -28,7 +33,7 @@ def read_workbook(path: Path, say: Callable[[str], object]) -> dict[str, Sheet]:
         cell, error = json.loads(child.stdout)
         raise InvalidRequestError(f"{path}: cell {cell} has the formula error {error}; correct or clear that cell", field="file")
     if child.returncode == workbook_process.TOO_LARGE or child.returncode < 0:  # calamine aborts when memory runs out
-        problem = f"is damaged, or has a cell so far from the others that it needs over {memory // 10**6} MB"
+        problem = f"is damaged, or has a cell so far from the others that it needs over {max_bytes // 10**6} MB"
         raise InvalidRequestError(f"{path} {problem}; copy the rows into a new workbook, or save them as CSV", field="file")
     if child.returncode:
         last_line = child.stderr.decode(errors="replace").strip().rpartition("\n")[2]
@@ -36,4 +41,4 @@ def read_workbook(path: Path, say: Callable[[str], object]) -> dict[str, Sheet]:
     sheets, lacks_values = json.loads(child.stdout)
     if lacks_values:
         say(f"{path} has formulas without values, which are read as empty cells; to calculate them, save it in Excel or LibreOffice")
-    return {name: [(number, dict(cells)) for number, cells in rows] for name, rows in sheets.items()}
+    return {name: [(row_number, dict(cells)) for row_number, cells in rows] for name, rows in sheets.items()}

@@ -1,6 +1,7 @@
-"""Define the options by which a new model's networks depart from AIPROD v2's specification.
+"""Define optional changes to AIPROD v2's networks, for a model that is trained from scratch.
 
-`docs/training/own-model.md` has the reasons.
+The "specification" is AIPROD v2's original design. "Design choices" in `docs/training/own-model.md` gives the
+reason for each change.
 """
 
 from dataclasses import replace
@@ -12,15 +13,16 @@ from aiprod_components.models.configs import BackboneConfig, VideoVAEConfig
 
 
 class Design(Strict):
-    """Holds the options.
+    """Holds the changes to the networks.
 
-    The defaults follow the specification, and apply to stored recipes without them; new runs use `RECOMMENDED`.
+    The defaults follow the specification. They apply when a stored recipe (a run's settings) lacks
+    these options. New runs use `RECOMMENDED` instead.
     """
 
     skip: float = Field(default=0.9, gt=0, le=1)  # weight of each block's input in its residual connection
     cross_gate: bool = False  # give cross-attention a learnt gate that starts at zero
     scaled_input: bool = False  # multiply the backbone's input by its number of blocks
-    pixel_filter: bool = False  # add a `PixelFilter` after the VAE's linear code
+    pixel_filter: bool = False  # sharpen the frames that the VAE's linear (PCA) path decodes; see `PixelFilter`
 
     @staticmethod
     def of(backbone: BackboneConfig, vae: VideoVAEConfig) -> "Design":

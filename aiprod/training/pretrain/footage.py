@@ -34,9 +34,11 @@ HELD_OUT_FRACTION = 0.1  # fraction of the videos that are held out
 MAX_HELD_OUT = 64  # max clips that are held out
 LANGUAGE_FRACTION = 0.1  # a language is listed in the model card if this fraction of the clips has a caption in it
 LANGUAGE_SAMPLE = 1000  # max clips that are sampled to find the captions' languages
-LEADING_NUMBER = re.compile(r"^\d+[-_ .]*")  # a number at the start of a phase's folder name, as in 4-edge-cases
-SHORTENED_NOTE = "its caption is too long"  # the note on a clip whose caption was shortened
-PHASE_ALIASES = {"best": "refinement"}  # accepted aliases in the names of the phases' folders
+# The denoiser is trained in phases (see `parts.py`). The user can assign clips to a phase by putting them into a
+# folder with the phase's name. That name may start with a number, as in `4-edge-cases`.
+LEADING_NUMBER = re.compile(r"^\d+[-_ .]*")
+SHORTENED_NOTE = "its caption is too long"  # added to `Row.notes` when a clip's caption is shortened
+PHASE_ALIASES = {"best": "refinement"}  # a folder named `best` also belongs to the phase `refinement`
 
 
 @dataclass(frozen=True)
@@ -56,7 +58,7 @@ class Span:
 
 
 def names_of(spans: Iterable[Span]) -> tuple[str, ...]:
-    """Return the files of spans, as messages show them."""
+    """Return the name of each span's file, in the form that messages show."""
     return tuple(printable_name(span.file) for span in spans)
 
 
@@ -64,12 +66,12 @@ def names_of(spans: Iterable[Span]) -> tuple[str, ...]:
 class Footage:
     """Holds a run's checked clips and their spans."""
 
-    clips: Sequence[Clip]  # all clips, including those that are left out
-    trained: Sequence[Span]
+    clips: Sequence[Clip]  # all clips, including the unusable ones
+    trained: Sequence[Span]  # the spans that are used for training
     held_out: Sequence[Span]  # the spans that are used for validation
     folders: Mapping[str, frozenset[str]]  # for each phase that has a folder, the digests of the clips in it
     held_out_digests: frozenset[str] = frozenset()  # digests of all clips that must never be trained on
-    max_spans: int | None = None  # per clip
+    max_spans: int | None = None  # the max number of spans that are cut from one clip
 
     @property
     def seconds(self) -> float:

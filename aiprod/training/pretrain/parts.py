@@ -1,4 +1,8 @@
-"""List the parts of a new model (its networks, and the denoiser's five phases) in the order in which they are trained."""
+"""List the parts of a new model in the order in which they are trained.
+
+Most parts are a network, such as the VAE or a LoRA. The denoiser is trained in five phases, and each phase is a
+part of its own.
+"""
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
@@ -7,8 +11,8 @@ from aiprod.training.engine.loss_weights import Stress
 from aiprod_components.families.cameras import CAMERA_MOVES
 
 DENOISER_PHASES = ("simple", "compound", "complex", "edge_cases", "refinement")  # the denoiser's five phases, in order
-OPTIONAL_CONTROLS = ("depth", "pose", "detail")  # control LoRAs that are trained only on request
-CAMERAS = {f"camera_{move}": move for move in CAMERA_MOVES}  # the name of each camera LoRA's part, and its camera move
+OPTIONAL_CONTROLS = ("depth", "pose", "detail")  # LoRAs that make a video follow a control video; trained only on request
+CAMERAS = {f"camera_{move}": move for move in CAMERA_MOVES}  # each camera move has a LoRA; maps the part's name to the move
 
 
 @dataclass(frozen=True)
@@ -18,17 +22,21 @@ class Part:
     title: str  # shown in messages and reports
     network: str  # file name of the trained network, without its ending
     needs: tuple[str, ...]  # the parts that must be finished first, since this part reads their weights
-    batch: int  # default for the full-size model (`specified`), as is `learning_rate`
+    # The default batch size and learning rate. Both are meant for the full-size model (the size `specified`).
+    batch: int
     learning_rate: float
-    runs_with: tuple[str, ...] = ()  # if one of these parts is trained further, this part is briefly retrained to adapt to it
+    # The parts that this part must stay compatible with. If one of them is trained further, this part is briefly
+    # trained again to adapt.
+    runs_with: tuple[str, ...] = ()
     is_audio: bool = False
-    is_optional: bool = False  # trained only once a command has named it
+    is_optional: bool = False  # trained only after the user has named this part in a command
 
 
 def _optional_lora(name: str, title: str) -> Part:
     return Part(title, f"loras/{name}", ("refinement",), 8, 1e-4, runs_with=DENOISER_PHASES, is_optional=True)
 
 
+# The positional arguments of each `Part` are: title, network, needs, batch size, learning rate.
 PARTS: Mapping[str, Part] = {
     "vae": Part("the VAE", "vae", (), 8, 1e-4),
     # The five phases have the batch sizes and learning rates of AIPROD v2's specification.
@@ -38,7 +46,8 @@ PARTS: Mapping[str, Part] = {
     "edge_cases": Part("phase 4, edge cases", "denoiser", ("complex",), 8, 1e-5),
     "refinement": Part("phase 5, the best clips, by a LoRA", "denoiser", ("edge_cases",), 4, 1e-6),
     "upsampler": Part("the upsampler", "upsampler", ("vae",), 8, 1e-4),
-    # The refiner must adapt to the phases, since they also train the text encoder's last layers, whose output it gets.
+    # The denoiser's phases also train the text encoder's last layers. The refiner reads the output of those layers,
+    # so it must adapt whenever a phase is trained further.
     "refiner": Part("stage 2", "refiner", ("refinement", "upsampler"), 4, 5e-5, runs_with=(*DENOISER_PHASES, "upsampler")),
     "distilled": Part("the distilled variant", "loras/distilled", ("refinement",), 12, 5e-5, runs_with=DENOISER_PHASES),
     "canny": Part("the control for edges", "loras/canny", ("refinement",), 8, 1e-4, runs_with=DENOISER_PHASES),

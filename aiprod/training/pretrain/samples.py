@@ -1,6 +1,8 @@
-"""Make samples during pretraining: the VAE's reconstructions, and videos from the denoiser in each phase.
+"""Write sample videos that show how pretraining is going.
 
-They use the networks that are already on the device, since a small GPU has no memory for the serving stages.
+The VAE's samples are reconstructions of held-out clips. The denoiser's samples are generated during each phase of
+its training. Sampling uses the denoiser that is already on the device, since a small GPU has no memory left for
+the stages that serve a model.
 """
 
 import random
@@ -26,7 +28,9 @@ from aiprod_components.models.checkpoint import load_model
 
 NUM_MEASURED_SPANS = 4  # number of held-out spans (pieces of clips) on which the VAE is measured
 NUM_SAVED_VIDEOS = 2  # number of videos that are saved each time
-SAMPLE_INTERVALS = 10  # a phase makes samples at most once in each of this many equal intervals, and at its end
+# A phase's steps are divided into this many equal intervals. Samples are made at most once in each interval,
+# and also at the end of the phase.
+SAMPLE_INTERVALS = 10
 ORIGINAL_FOLDER, DECODED_FOLDER = "true", "decoded"  # subfolders for the original clips and their reconstructions
 
 
@@ -42,7 +46,7 @@ def measure_vae(weights: Path, spans: Sequence[Span], reader: FrameReader, *, fo
         if number < NUM_SAVED_VIDEOS:
             for name, frames in ((ORIGINAL_FOLDER, original), (DECODED_FOLDER, decoded)):
                 _write_video(frames, folder / name / f"{number}.mp4", frame_rate=span.video.frame_rate)
-    return Similarity(*map(fmean, zip(*similarities, strict=True)))
+    return Similarity(*map(fmean, zip(*similarities, strict=True)))  # the mean of each field
 
 
 class PhaseSampler:
@@ -52,16 +56,18 @@ class PhaseSampler:
         model = recipe.sized.model
         self._objective = objective
         self._folder = folder
-        # Distillation's teacher is reused as a plain guided sampler, with no given first frames.
+        # `Teacher` is written for distillation, but serves here as a plain sampler with guidance.
+        # Its last argument is the fraction of videos that start from a given first frame.
         self._teacher = Teacher(
             objective.model, objective.prompts, model.distilled_sigmas, TEACHER_STEPS_PER_STEP, model.guidance_scale, 0.0
         )
 
     def sample_if_due(self, step: int) -> None:
-        """Generate the videos if this is the phase's last step, or if the step's interval (see SAMPLE_INTERVALS) has none yet."""
+        """Generate the videos at the phase's last step, or if the interval that contains `step` has no samples yet."""
         steps = self._objective.recipe.schedule.steps
-        made = [int(folder.name) for folder in self._folder.glob("[0-9]*")]
-        if step >= steps or all(each * SAMPLE_INTERVALS // steps != step * SAMPLE_INTERVALS // steps for each in made):
+        sampled_steps = [int(folder.name) for folder in self._folder.glob("[0-9]*")]  # a folder is named after its step
+        # `step * SAMPLE_INTERVALS // steps` is the index of a step's interval.
+        if step >= steps or all(earlier * SAMPLE_INTERVALS // steps != step * SAMPLE_INTERVALS // steps for earlier in sampled_steps):
             self._sample(self._folder / f"{step:06}")
 
     def _sample(self, folder: Path) -> None:

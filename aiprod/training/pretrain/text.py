@@ -1,6 +1,7 @@
-"""Set up a new model's text encoder: a frozen transformer, whose output is cached for each caption, and trained layers after it.
+"""Set up the text encoder of a new model, and cache the output of its frozen part.
 
-The trained layers are a projection, and embeddings for a fixed vocabulary of filming terms (`video_vocabulary.py`).
+The frozen part is a pretrained transformer, so its output for a caption is computed only once. Only the layers
+after it are trained: a projection, and embeddings for a fixed list of filming terms (`video_vocabulary.py`).
 """
 
 import hashlib
@@ -42,13 +43,13 @@ def write_initial_encoder(name: str, folder: Path, *, seed: int) -> None:
     """
     from transformers import logging
 
-    logging.set_verbosity_error()  # it would report the T5's decoder, which is not needed, as unexpected
+    logging.set_verbosity_error()  # else `transformers` warns about the unused weights of a T5's decoder
     logging.disable_progress_bar()
     torch.manual_seed(seed)
     encoder = TextEncoder(replace(frozen_config(name), tokenizer=f"./{TOKENIZER}"))
-    encoder.load_published(published := fetch_folder(name))
+    encoder.load_published(pretrained_folder := fetch_folder(name))
     nn.init.zeros_(encoder.terms.weight)
-    _read_tokenizer(published, name=name).save_pretrained(folder / TOKENIZER)
+    _read_tokenizer(pretrained_folder, name=name).save_pretrained(folder / TOKENIZER)
     save_model(encoder, folder / NAME, dtype=torch.float16)
 
 
@@ -60,7 +61,8 @@ def _read_tokenizer(published: Path, *, name: str) -> Any:
         raise CheckpointError(f"text_encoder {name} has no readable tokenizer ({first_sentence(error)}); {way_out}") from error
     if not tokenizer.is_fast:
         raise CheckpointError(f"text_encoder {name} has no fast tokenizer; {way_out}")
-    if len(tokenizer) <= len(tokenizer.all_special_ids):  # what the library makes up for a folder without a vocabulary
+    # For a folder without a vocabulary, `transformers` makes up a tokenizer that has only special tokens.
+    if len(tokenizer) <= len(tokenizer.all_special_ids):
         raise CheckpointError(f"text_encoder {name} has no vocabulary; {way_out}")
     return tokenizer
 

@@ -1,4 +1,7 @@
-"""Compute the forward passes that a diffusers pipeline requests, adding LoRAs, the block cache, batching and multi-GPU execution."""
+"""Compute the transformer's forward passes that a diffusers pipeline requests.
+
+This module adds LoRAs, batching, execution on several GPUs, and the skipping of blocks (`stages/block_cache.py`).
+"""
 
 import math
 from collections.abc import Hashable, Mapping, Sequence
@@ -36,11 +39,16 @@ from aiprod_components.stages.stage_loras import StageLoras
 
 @dataclass(frozen=True)
 class PassRequest:
-    """One forward pass that a pipeline requests from a transformer. `number` is its index within the sampler step.
+    """One forward pass that a pipeline requests from a transformer.
 
-    `computed` is the cached result of the same pass in an earlier step. With the option `cache`, the block cache
-    decides whether to reuse it. Without that option, a pass that has `computed` is skipped. `remembers` asks a pass
-    to return its blocks' residual too, so that a later pass can be skipped.
+    A sampler step can have several passes, such as one with the prompt and one with the negative prompt.
+    `number` is the index of this pass within its step.
+
+    A pass can skip the transformer's blocks, and reuse their residual (what they added to the hidden states).
+    `computed` is the residual that the same pass had in an earlier step. With the model's option `cache`, the
+    pass computes the first block, and then decides whether to skip the others. Without that option, a pass that
+    has `computed` always skips the blocks. If `remembers` is true, the pass returns its own residual too, for
+    a later step to reuse.
     """
 
     transformer: str  # the part's name: "transformer" or "transformer_2"
@@ -53,7 +61,7 @@ class PassRequest:
 
     @property
     def rows(self) -> dict[str, Tensor]:
-        """The keyword arguments that have a batch dimension."""
+        """The keyword arguments that have a batch dimension. A "row" is one entry along that dimension."""
         return {name: self.kwargs[name] for name in BATCHED_ARGUMENTS if self.kwargs.get(name) is not None}
 
     def with_rows(self, rows: Mapping[str, Tensor]) -> "PassRequest":

@@ -33,12 +33,13 @@ TIMESTEPS = 1000  # the timestep that stands for noise level 1
 # a shift of 12 or 16, but training with those would hardly ever draw low noise levels.
 MAX_SHIFT = 5.0
 SAMPLE_STEPS = 20  # steps of the sample videos made during training; fewer than the usual 40 or 50, since they are made repeatedly
-# For memory estimates: the values that autograd saves in one block, in multiples of tokens x width. They include 50%
-# extra for gradients. The second number is for models with a noise level per token.
+# For memory estimates: autograd saves about ACTIVATIONS x tokens x hidden size values in one block.
+# The factor includes 50% extra for gradients.
 ACTIVATIONS = 40
-ACTIVATIONS_WITH_TOKEN_LEVELS = 70
-PROJECTIONS = r"to_(q|k|v|out\.0)"
-# The layers of each block that a LoRA can target, by group. Other trainers target the first three groups.
+ACTIVATIONS_WITH_TOKEN_LEVELS = 70  # replaces ACTIVATIONS for a model in which each token has its own noise level
+PROJECTIONS = r"to_(q|k|v|out\.0)"  # a regex for the linear layers of an attention module
+# The layers of each block that a LoRA can target, as a regex for each group. "text" is the cross-attention to the
+# prompt, and "picture" the cross-attention to the input image. Other training tools target the first three groups.
 LORA_LAYER_GROUPS = {
     "attention": rf"attn1\.{PROJECTIONS}",
     "text": rf"attn2\.{PROJECTIONS}",
@@ -48,7 +49,11 @@ LORA_LAYER_GROUPS = {
 
 
 class WanNetwork:
-    """A Wan transformer as the training loop sees it. Wan 2.2 A14B has two, and trains each `Expert` as a family with one."""
+    """Wraps one Wan transformer for the training loop. `TrainedNetwork` in `families/training.py` explains the interface.
+
+    Wan 2.2 A14B has two transformers, for high and for low noise. They are trained separately, each with a `family`
+    that contains only that transformer.
+    """
 
     def __init__(self, family: DiffusersFamily, placement: Placement) -> None:
         (name,) = family.networks_of("denoiser")

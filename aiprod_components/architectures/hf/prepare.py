@@ -10,17 +10,18 @@ from aiprod_components.architectures.hf.options import ComputeOptions
 from aiprod_components.architectures.hf.placement import blocks_of, place_transformer
 from aiprod_components.kernels.graphs import graph_blocks
 
-# How often `torch.compile` may compile a block. It does so for each kind of pass, batch size, shape of timesteps and
-# set of LoRAs, and again with dynamic sizes. Beyond PyTorch's default limit of 8, blocks would silently run
-# uncompiled.
+# How many times `torch.compile` may compile one block. A block is compiled anew for each kind of forward pass,
+# batch size, shape of timesteps and set of LoRAs, and again with dynamic sizes. That can exceed PyTorch's default
+# limit of 8, after which the block would silently run uncompiled.
 RECOMPILE_LIMIT = 64
 
 
 def prepare_transformer(transformer: Any, options: ComputeOptions, *, device: torch.device, move_to_device: bool = True) -> Any:
-    """Apply the options, except `cache`, in place and return the transformer. Raises ConfigError.
+    """Apply the options in place, and return the transformer. Raises ConfigError.
 
-    With `move_to_device=False`, the transformer stays in RAM, and the caller moves it to the device. With the option
-    `compile`, the caller must install the LoRA hooks before the first pass (`LoraFuser.install_all_hooks`).
+    The option `cache`, which skips blocks, is not applied here.
+    With `move_to_device=False`, the transformer stays in RAM, and the caller moves it to the device.
+    With the option `compile`, the caller must call `LoraFuser.install_all_hooks` before the first forward pass.
     """
     backend = choose_attention(options.attention, device, dtype=options.dtype)
     place_transformer(transformer, options, device=device if move_to_device else torch.device("cpu"))
@@ -35,9 +36,10 @@ def prepare_transformer(transformer: Any, options: ComputeOptions, *, device: to
 def compile_blocks(transformer: nn.Module) -> None:
     """Compile each block. Blocks of the same class share their compiled code.
 
-    Diffusers' `compile_repeated_blocks` does the same, but Mochi and CogVideoX declare no blocks for it. `fullgraph`
-    is impossible: LTX-2 branches on a tensor's value, and dropping a prompt's padding makes shapes depend on the
-    mask.
+    Diffusers' `compile_repeated_blocks` does the same, but Mochi and CogVideoX declare no blocks for it.
+
+    `fullgraph=True` cannot be used, for two reasons. LTX-2 branches on a tensor's value. And when a prompt's
+    padding is dropped, tensor shapes depend on the values of the attention mask.
     """
     torch.compiler.config.recompile_limit = max(torch.compiler.config.recompile_limit, RECOMPILE_LIMIT)
     for block in blocks_of(transformer).values():

@@ -1,7 +1,7 @@
 """Adapt LTX-2's transformer to the shared fine-tuning loop.
 
-Video and audio have the same noise level and attend to each other, as they do when served. For a clip without audio,
-that cross-attention is turned off, so that a muted clip does not teach the model silence.
+In training, as in inference, the video and the audio have the same noise level and attend to each other. For a clip
+without audio, that cross-attention is turned off, so that a muted clip does not teach the model silence.
 """
 
 from collections.abc import Mapping, Sequence
@@ -32,7 +32,8 @@ FEED_FORWARD = r"ff\.net\.(0\.proj|2)"
 VIDEO_LAYERS = rf"(attn[12]\.{PROJECTIONS}|{FEED_FORWARD})"
 AUDIO_LAYERS = f"audio_{VIDEO_LAYERS}"
 CROSS_ATTENTION_LAYERS = rf"(audio_to_video|video_to_audio)_attn\.{PROJECTIONS}"
-# The layers of each block that a LoRA can target, by group.
+# The layers of each block that a LoRA can target, by group. The first three groups are parts of "video": its
+# self-attention, its cross-attention to the prompt, and its feed-forward network. "both" means video and audio.
 LORA_LAYER_GROUPS = {
     "attention": rf"attn1\.{PROJECTIONS}",
     "text": rf"attn2\.{PROJECTIONS}",
@@ -44,7 +45,10 @@ LORA_LAYER_GROUPS = {
 
 
 class LTX2Network:
-    """The stage 1 transformer as the training loop sees it: a module, its blocks, and `predict`."""
+    """Wraps LTX-2's stage 1 transformer for the training loop.
+
+    `TrainedNetwork` in `families/training.py` explains the interface, including the arguments of `predict`.
+    """
 
     def __init__(self, family: LTX2Family, placement: Placement) -> None:
         self._family = family

@@ -1,11 +1,15 @@
-"""Run the `engine` stage: create a job on one of the model's remote servers, follow its progress, download its video, and delete it.
+"""Have another server make a video. This is the stage `engine` of a model that runs on remote servers.
+
+The stage creates a job on one of those servers, follows the job's progress, downloads the video, and deletes
+the job. In this file, "job" always means the job on the remote server.
 
 Each video is requested only once, even across attempts. For that, the stage keeps a "note": a short text that
-survives the process. It writes the server's address there before it sends the request, and adds the job's id
-afterwards. A later attempt that finds the id waits for that job. An attempt that finds a note without an id cannot
-know whether a job exists, and fails with an error that says so.
+outlives the process. The stage writes the server's address into the note before it sends the request, and adds
+the job's id afterwards. If a later attempt finds an id in the note, it waits for that job. If the note never gets
+an id, the attempt cannot know whether a job exists, and fails with an error that says so.
 
-A video is requested again only if its job is known to be lost, or to have overlapped with another (see `overlaps.py`).
+A video is requested again in only two cases. Either the server has lost the job, or the job ran at the same time
+as another on a server that can mix up their results (see `overlaps.py`).
 """
 
 import logging
@@ -32,12 +36,12 @@ log = logging.getLogger(__name__)
 
 POLL_SECONDS = 1.0  # the pause between two polls of a server
 MAX_UNREACHABLE_SECONDS = 900.0  # how long a server may be unreachable during a job, or withhold a finished file
-# How long to wait for the id in a note that has none. By then, the process that sent the request has added it or
-# died.
+# How long an attempt waits when it finds a note without a job id. After this time, the process that sent the
+# request has either added the id or died.
 JOB_ID_WAIT_SECONDS = RESPONSE_SECONDS + 10.0
-MAX_STARTS = 5  # how often one call may start its video
-# Some servers exit when their model fails. If such a server loses one video this many times, that video is taken to
-# be the cause, and is not requested again.
+MAX_STARTS = 5  # how many times one call may request its video
+# Some servers exit when their model fails, and so lose the job. If that happens this many times to the same
+# video, the video is taken to be the cause, and is not requested again.
 MAX_SERVER_EXITS = 2
 
 
@@ -45,7 +49,7 @@ class RestartReason(Enum):
     """Why a video must be started again."""
 
     LOST = auto()  # the server no longer has the job
-    OVERLAPPED = auto()  # it ran beside another job, so its result may be the other's
+    OVERLAPPED = auto()  # the job ran at the same time as another, so it may have got the other job's video
 
 
 class NoNotes:
@@ -63,7 +67,7 @@ class NoNotes:
 
 
 class RemoteEngine:
-    """The `engine` stage. It waits for as many videos at once as the model's servers can make."""
+    """The `engine` stage. Several calls can run at once: one for each job that the remote servers have a slot for."""
 
     def __init__(self, family: RemoteFamily, *, device: torch.device) -> None:
         self._name = family.name

@@ -1,4 +1,7 @@
-"""Convert images to sRGB by their ICC profile. The sandbox runs this too, so it imports neither torch nor NumPy."""
+"""Convert images to sRGB by their ICC profile.
+
+The child process that decodes uploads (`media/sandbox/`) uses this module too, so it must import neither torch nor NumPy.
+"""
 
 import io
 import struct
@@ -15,8 +18,8 @@ SRGB = ImageCms.ImageCmsProfile(ImageCms.createProfile("sRGB"))
 MODES = {"GRAY": "L", "RGB": "RGB", "CMYK": "CMYK"}
 D50: Xyz = (0.9642, 1.0, 0.8249)  # the white point of ICC profiles
 CURVE_POINTS = 1024  # samples of the tone curve in a profile that `make_profile` writes
-# A test image with all 216 combinations of 6 levels per channel. A profile that changes none of these colours is
-# equivalent to sRGB.
+# A test image with all 216 colours whose channels are each one of 0, 51, 102, 153, 204 and 255. A profile counts
+# as sRGB if converting this image changes no channel by more than 1.
 TEST_COLOURS = Image.frombytes("RGB", (216, 1), bytes(51 * (index // step % 6) for index in range(216) for step in (36, 6, 1)))
 
 
@@ -43,7 +46,10 @@ def _largest_change(transform: ImageCms.ImageCmsTransform) -> int:
 
 
 def make_profile(primaries: Primaries, light_of: Callable[[float], float]) -> bytes:
-    """Return an RGB profile (ICC.1:2001-04): `light_of` maps each channel's signal to linear light, both from 0 to 1."""
+    """Return an RGB profile in the format ICC.1:2001-04.
+
+    `light_of` is the tone curve of all three channels. It maps a stored value to linear light, both from 0 to 1.
+    """
     levels = [round(65_535 * min(light_of(point / (CURVE_POINTS - 1)), 1.0)) for point in range(CURVE_POINTS)]
     curve = struct.pack(f">4sII{CURVE_POINTS}H", b"curv", 0, CURVE_POINTS, *levels)
     tags = {b"wtpt": _xyz(D50)}

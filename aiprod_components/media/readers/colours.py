@@ -1,7 +1,10 @@
-"""Convert decoded video frames to the sRGB pixels that a player shows. The sandbox runs this too, so it imports neither torch nor NumPy.
+"""Convert decoded video frames to the sRGB pixels that a video player would show.
 
-FFmpeg's swscale converts YUV to RGB, by the colour matrix and range. HDR and wide-gamut colours are then converted by an
-ICC profile, as those of images are.
+A video's "tags" are its colour metadata: the YUV matrix, the range, the primaries and the transfer curve.
+First, FFmpeg's swscale converts YUV to RGB, using the matrix and the range. Then HDR and wide-gamut colours are
+converted to sRGB with an ICC profile that is built from the other two tags.
+
+The child process that decodes uploads (`media/sandbox/`) uses this module too, so it must import neither torch nor NumPy.
 """
 
 from av.video.frame import VideoFrame
@@ -18,19 +21,25 @@ ACCURATE_SCALING = Interpolation.BILINEAR | Interpolation.ACCURATE_RND | Interpo
 
 
 def matrix_of(frame: VideoFrame) -> Colorspace | None:
-    """Return the YUV matrix that players assume for an untagged HD frame. For other frames return None: use FFmpeg's choice."""
+    """Return BT.709 for an HD frame without a matrix tag, as players assume. Otherwise return None, which lets FFmpeg choose."""
     return Colorspace.ITU709 if frame.colorspace == UNSPECIFIED and frame.height >= HD_LINES else None
 
 
 def as_rgb(frame: VideoFrame, *, size: tuple[int | None, int | None] = (None, None), format: str = "rgb24") -> VideoFrame:
-    """Convert a frame to 8-bit RGB by its tagged matrix and range, or by what players assume without tags. `size` is width and height."""
+    """Convert a frame to 8-bit RGB, and resize it to `size` (width, height) if that is given.
+
+    The conversion uses the frame's matrix and range tags. Without tags, it assumes what players assume.
+    """
     width, height = size
-    # One thread only. PyAV keeps a converter for each thread, and a converter with worker threads hangs a forked
-    # child that frees it. The sandbox allows no threads either.
+    # Use only one thread. PyAV keeps a converter alive for each calling thread. If that converter has worker
+    # threads, a forked child process hangs when it frees the converter. Besides, the sandbox allows no threads.
     return frame.reformat(width, height, format=format, src_colorspace=matrix_of(frame), interpolation=ACCURATE_SCALING, threads=1)
 
 
 def apply_colour_tags(image: Image.Image, frame: VideoFrame) -> Image.Image:
-    """Convert an image made from the RGB of `frame` to sRGB. Most videos are close enough to it and stay as they are."""
+    """Convert `image`, which holds the RGB pixels of `frame`, to sRGB by the frame's primaries and transfer curve.
+
+    Most videos are close enough to sRGB, and their images are returned unchanged.
+    """
     profile = profile_of(int(frame.color_primaries), int(frame.color_trc))
     return image if profile is None else to_srgb(image, profile)

@@ -1,4 +1,8 @@
-"""List the formats that are read from a user's local video files: those of uploads, plus those of cameras, broadcasters and editors."""
+"""List the formats that are accepted for video files on the user's own disk.
+
+These lists extend the lists for uploads (`DEMUXERS`, `CODECS` and so on) with the formats of cameras,
+broadcasters and video editors.
+"""
 
 from aiprod_components.media.readers.audio_probe import AUDIO_CODECS, PCM_CODECS
 from aiprod_components.media.readers.video_probe import CODECS, DECODERS, DEMUXERS
@@ -7,9 +11,9 @@ FILM_ENDINGS = (
     *(".mp4", ".mov", ".m4v", ".webm", ".mkv", ".3gp", ".avi", ".mts", ".m2ts", ".m2t", ".ts", ".mxf"),
     *(".mpg", ".mpeg", ".vob", ".mod", ".dv", ".wmv", ".flv", ".ogv", ".y4m"),
 )
-# The accepted demuxers of FFmpeg (`DEMUXERS` are those for uploads). None of them opens another file.
+# The accepted FFmpeg demuxers (readers of containers). None of them opens further files, unlike a playlist reader.
 FILM_DEMUXERS = (*DEMUXERS, "avi", "mpegts", "mxf", "mpeg", "dv", "asf", "flv", "ogg", "yuv4mpegpipe")
-# The accepted video codecs (`CODECS` are those for uploads): FFmpeg's name, and the name that messages show.
+# The accepted video codecs. Each maps FFmpeg's name to the name that messages show.
 FILM_CODECS = {
     **CODECS,
     "mpeg1video": "MPEG-1",
@@ -36,6 +40,6 @@ FILM_CODECS = {
     "wmv3": "WMV 9",
     "theora": "Theora",
 }
-# FFmpeg's decoders to allow; the last two are named differently from their codecs
+# The accepted FFmpeg decoders. Most have their codec's name, but "msmpeg4" decodes msmpeg4v3, and "flv" decodes flv1.
 FILM_DECODERS = (*FILM_CODECS, *DECODERS, "msmpeg4", "flv")
 FILM_AUDIO_CODECS = (*AUDIO_CODECS, *PCM_CODECS, "pcm_bluray", "pcm_dvd", "s302m", "adpcm_ima_wav", "adpcm_ms", "wmav2")

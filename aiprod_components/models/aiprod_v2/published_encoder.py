@@ -1,4 +1,8 @@
-"""Use any `transformers` text model as the text encoder: a BERT variant, a translator's encoder, CLIP's text tower, or a language model."""
+"""Use a pretrained ("published") `transformers` model as the frozen part of AIPROD v2's text encoder.
+
+Any model that reads text will do: a BERT variant, the encoder of a translation model, CLIP's text tower, or a
+language model.
+"""
 
 import json
 from collections.abc import Mapping
@@ -14,7 +18,9 @@ from aiprod_components.models.configs import TextEncoderConfig
 from aiprod_components.models.pretrained import LOAD_ERRORS, first_sentence, load_pretrained
 
 SUGGESTED_MODEL = "sentence-transformers/paraphrase-multilingual-MiniLM-L12-v2"  # a model that error messages suggest
-RESERVED_POSITIONS = 2  # subtracted from a model's max positions, since RoBERTa starts counting after the padding token
+# The max length of a prompt is the model's number of positions minus this. RoBERTa needs the margin,
+# since it numbers a prompt's positions from 2.
+RESERVED_POSITIONS = 2
 
 
 class PublishedEncoder(nn.Module):
@@ -25,22 +31,24 @@ class PublishedEncoder(nn.Module):
 
         super().__init__()
         config = AutoConfig.for_model(**published)
-        self.network: Any = _text_part(_auto_class(config).from_config(config, dtype=torch.float32, trust_remote_code=False))
+        model_class = _auto_class(config)
+        self.network: Any = _text_part(model_class.from_config(config, dtype=torch.float32, trust_remote_code=False))
 
     def forward(self, ids: Int[Tensor, "B S"], mask: Bool[Tensor, "B S"]) -> Float[Tensor, "B S H"]:
-        # Pass no mask for a single prompt, which has no padding: `transformers` reads a mask's values, which the meta
-        # device lacks.
+        # A single prompt has no padding, so it needs no mask. Leaving the mask out lets this run on the meta device:
+        # `transformers` would read the mask's values, and meta tensors have none.
         return self.network(input_ids=ids, attention_mask=mask.long() if len(ids) > 1 else None).last_hidden_state
 
     def load_published(self, folder: Path) -> None:
         """Load the weights from a `transformers` folder. Raises CheckpointError."""
         from transformers import AutoConfig
 
-        network = _auto_class(AutoConfig.from_pretrained(folder, local_files_only=True, trust_remote_code=False))
-        _, whole = load_pretrained(
-            folder, reader=AutoConfig.from_pretrained, network=network, what="a text encoder", option="text_encoder", unused="pooler"
+        model_class = _auto_class(AutoConfig.from_pretrained(folder, local_files_only=True, trust_remote_code=False))
+        # `what` and `option` are for error messages. The pooler's weights may be missing, since they are not used.
+        _, whole_model = load_pretrained(
+            folder, reader=AutoConfig.from_pretrained, network=model_class, what="a text encoder", option="text_encoder", unused="pooler"
         )
-        self.network.load_state_dict(_text_part(whole).state_dict())
+        self.network.load_state_dict(_text_part(whole_model).state_dict())
 
 
 def describe_published(config: Any, *, name: str, max_tokens: int) -> TextEncoderConfig:

@@ -28,7 +28,10 @@ class SentLink:
 
 
 def read_link(request: HTTPConnection) -> SentLink | None:
-    """Return the signed link that a request uses. Return None if it has no token, or has an API key too."""
+    """Return the signed link that a request uses, or None if it uses none.
+
+    A request that has both a token and an API key does not count as using a link.
+    """
     path = LINKED_PATH.fullmatch(path_without_prefix(request.scope))
     if path is None or "token" not in request.query_params:
         return None

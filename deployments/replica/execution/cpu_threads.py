@@ -1,7 +1,10 @@
-"""Set a stage's number of PyTorch CPU threads: all cores while it works alone, and a fraction while other stages work too.
+"""Divide a machine's CPU cores among the stages that are working, by setting PyTorch's number of threads.
 
-The stages of a machine count each other through a lock file with one byte per core. A working stage locks one byte and counts those that
-others have locked. That takes microseconds, and the OS releases the lock of a process that dies.
+A stage that works alone uses all cores. While two stages work, each uses half of the cores, and so on.
+
+The stages find out how many are working through a lock file, which has one byte for each core. A working stage
+locks one byte, and counts the bytes that other stages have locked. That takes microseconds. If a process dies,
+the OS releases its lock.
 """
 
 import os
@@ -18,25 +21,27 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-# The niceness of each stage's compute thread on a CPU. Earlier stages get a lower priority, so that the oldest
-# requests finish first. Three levels of niceness halve a thread's CPU weight. Unlisted stages keep the normal
-# priority.
+# The niceness (as in Unix `nice`: higher means a lower priority) of a stage that computes on the CPU.
+# Stages that come earlier in a plan get a lower priority, so that the oldest requests finish first.
+# Each 3 points halve a thread's share of the CPU. Unlisted stages keep the normal priority.
 NICENESS = {"denoiser": 6, "denoiser_2": 3, "refiner": 3}
 
 Threads = int | Literal["auto"]
 
 
 class CpuThreads:
-    """Sets PyTorch's thread count. Use it in the compute thread, since PyTorch's count is thread-local.
+    """Sets PyTorch's thread count for one stage.
 
-    `threads` is the current count, or 0 before one is chosen. Any thread may request a count by setting `wanted`.
+    Call the methods in the thread that runs the stage's computations, since PyTorch's count is thread-local.
+    Any other thread may request a count by setting `wanted`, which takes effect at the next `apply_wanted`.
+    `threads` is the current count, or 0 before a count is chosen.
     """
 
     def __init__(self) -> None:
         self.threads = 0
         self.wanted: Threads | None = None
         self._applied: Threads | None = None  # the value of `wanted` that was applied last
-        self._cores = 0  # the cores to divide among stages; 0 with a fixed thread count
+        self._cores = 0  # the number of cores to divide among the stages, or 0 if the thread count is fixed
         self._file: int | None = None  # descriptor of the lock file, while this stage works
         self._has_byte = False  # whether this process has locked a byte of that file
 
@@ -49,11 +54,11 @@ class CpuThreads:
     def choose(self, threads: Threads) -> None:
         """Use this many threads from now on. With `auto`, divide the cores among the working stages."""
         self.release()
-        self._cores = usable_cores() if threads == "auto" and hasattr(os, "lockf") else 0  # not on Windows
+        self._cores = usable_cores() if threads == "auto" and hasattr(os, "lockf") else 0  # Windows has no `lockf`
         self._set(usable_cores() if threads == "auto" else threads)
 
     def adjust(self) -> None:
-        """Mark this stage as working until `release`, and set its threads to an equal part of the cores among the working stages."""
+        """Mark this stage as working, and set its thread count to cores / working stages. `release` removes the mark."""
         if not self._cores:
             return
         try:

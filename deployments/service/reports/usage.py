@@ -1,4 +1,4 @@
-"""Report the usage that a caller may see, as JSON or as CSV."""
+"""Answer a request for usage (job counts, cost and GPU time) as JSON or CSV, limited to what the caller may see."""
 
 import csv
 import io
@@ -29,6 +29,7 @@ class UsageFields(BaseModel):
         default=None,
         description=f"The start: {TIME_FORMATS}. Default: {DEFAULT_PERIOD_DAYS} days before the end.",
     )
+    # For example, `until=2026-11` includes all of November.
     until: Name | None = Field(
         default=None,
         description="The end; a month or a day is included. Default: today.",
