@@ -1,6 +1,6 @@
 """Retry during startup while a database, a bucket or a model hub is unreachable, or a file is still being copied.
 
-Serve itself tries a first start only three times, and then gives up for good.
+Ray Serve's own retries are not enough: it tries a new deployment's start only three times, and then gives up for good.
 """
 
 import math
@@ -36,17 +36,18 @@ def call_with_retries(
 ) -> T:
     """Return `make(*arguments)`, retrying with backoff after errors of the types `retry_on`.
 
-    The error is raised once the pauses add up to `timeout` seconds. Any other error is raised at once.
+    Retrying stops once the pauses add up to `timeout` seconds, and the last error is then raised. The time spent in
+    `make` does not count. An error of any other type is raised at once.
     """
-    seconds = FIRST_PAUSE_SECONDS
+    pause_seconds = FIRST_PAUSE_SECONDS
     while True:
         try:
             return make(*arguments)
         except retry_on as error:
             if timeout <= 0:
                 raise
-            log.warning("the start waits, and tries again in %g s: %s", seconds, error.message)
+            log.warning("the start waits, and tries again in %g s: %s", pause_seconds, error.message)
             send_event(StartWaiting(error.message))
-        time.sleep(seconds)
-        timeout -= seconds
-        seconds = min(2 * seconds, MAX_PAUSE_SECONDS)
+        time.sleep(pause_seconds)
+        timeout -= pause_seconds  # what is left of the timeout
+        pause_seconds = min(2 * pause_seconds, MAX_PAUSE_SECONDS)

@@ -1,7 +1,7 @@
-"""Run 3D convolutions on a CPU through oneDNN, which does not unfold the input.
+"""Run 3D convolutions on a CPU through the library oneDNN ("mkldnn" in PyTorch), to save memory and time.
 
-For a single small input, PyTorch's CPU path copies the input once for each position of the kernel. oneDNN, which PyTorch itself uses for
-batches and large inputs, needs neither that memory nor that time.
+PyTorch itself uses oneDNN only for batches and large inputs. For a single small input, it copies the input once
+for each position of the kernel. oneDNN needs no such copies.
 """
 
 import torch
@@ -20,6 +20,7 @@ class Conv3d(nn.Conv3d):
     def forward(self, input: Tensor) -> Tensor:
         is_eager_inference = not (torch.is_grad_enabled() or torch.is_autocast_enabled("cpu") or torch.compiler.is_compiling())
         is_fp32_on_cpu = input.device.type in ONEDNN_DEVICE_TYPES and input.dtype == torch.float32
+        # `mkldnn_convolution` needs the padding as numbers, not as "same" or "valid".
         if is_eager_inference and is_fp32_on_cpu and not isinstance(self.padding, str):
             return torch.mkldnn_convolution(input, self.weight, self.bias, self.padding, self.stride, self.dilation, self.groups)
         return super().forward(input)

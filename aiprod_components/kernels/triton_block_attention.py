@@ -1,4 +1,7 @@
-"""Implement `block_attention.py` in Triton. One program computes one block of queries of one head, with an online softmax in FP32."""
+"""Compute block-sparse attention with a Triton kernel. `block_attention.py` describes the operation.
+
+One Triton program computes one block of queries for one head, with an online softmax in FP32.
+"""
 # Triton infers the types of a kernel's parameters.
 # pyright: reportMissingParameterType=false, reportUnknownParameterType=false, reportUntypedFunctionDecorator=false
 # ruff: noqa: N803
@@ -17,9 +20,15 @@ MIN_WIDTH = 16  # the smallest dimension that Triton's matmul accepts
 QUERIES_OF_A_WARP = 16  # queries per warp; a program gets as many warps as its query block needs
 
 
-# `q`, `k`, `v` and `out` are batch x `tokens` x `heads` x `WIDTH`. There are `blocks` query blocks of `QUERIES`
-# tokens. For each, `chosen` has the indices of `count` key blocks. A key block has room for `KEY_BLOCK` keys, and `sizes`
-# says how many it has. `PADDED` is the head width, rounded up to a size that Triton's matmul accepts.
+# The kernel's parameters:
+#   q, k, v, out  tensors of the shape batch x `tokens` x `heads` x `WIDTH`
+#   chosen        the key blocks that each query block attends to, as indices: batch x `heads` x `blocks` x `count`
+#   sizes         the number of keys in each key block, at most `KEY_BLOCK`
+#   blocks        the number of query blocks, each of `QUERIES` tokens
+#   count         the number of key blocks that one query block attends to
+#   scale         log2(e) / sqrt(WIDTH), because the softmax uses exp2 instead of exp
+#   PADDED        `WIDTH`, rounded up to a size that Triton's matmul accepts
+#   PRECISION     the `input_precision` of `tl.dot`
 @triton.jit(do_not_specialize=["tokens", "heads", "blocks", "count"])
 def _attend_blocks(
     q,
@@ -45,14 +54,14 @@ def _attend_blocks(
     # The offset of this batch row's first token in this head, and the distance between two tokens.
     start = (program // blocks // heads * tokens * heads + head) * WIDTH
     stride = heads * WIDTH
-    at = tl.arange(0, PADDED)[None, :]  # channel indices
+    channel = tl.arange(0, PADDED)[None, :]
     query = tl.arange(0, QUERIES)[:, None]
     key = tl.arange(0, KEY_BLOCK)
 
     # The offsets of this program's queries, and the mask of those that exist.
-    own = start + first_query * stride + (query * stride + at)
-    is_own = (first_query + query < tokens) & (at < WIDTH)
-    queries = tl.load(q + own, mask=is_own, other=0.0)
+    query_offsets = start + first_query * stride + (query * stride + channel)
+    query_mask = (first_query + query < tokens) & (channel < WIDTH)
+    queries = tl.load(q + query_offsets, mask=query_mask, other=0.0)
     # The online softmax keeps, for each query: the highest score so far, the sum of weights, and the weighted values.
     highest = tl.full([QUERIES], float("-inf"), tl.float32)
     total = tl.zeros([QUERIES], tl.float32)
@@ -61,19 +70,19 @@ def _attend_blocks(
         block = tl.load(chosen + program * count + number)
         is_key = key < tl.load(sizes + block)
         # The offsets of this block's keys and values, and the mask of those that exist.
-        seen = start + block * KEY_BLOCK * stride + (key[:, None] * stride + at)
-        is_seen = is_key[:, None] & (at < WIDTH)
-        keys = tl.load(k + seen, mask=is_seen, other=0.0)
+        key_offsets = start + block * KEY_BLOCK * stride + (key[:, None] * stride + channel)
+        key_mask = is_key[:, None] & (channel < WIDTH)
+        keys = tl.load(k + key_offsets, mask=key_mask, other=0.0)
         scores = tl.dot(queries, tl.trans(keys), input_precision=PRECISION) * scale
         scores = tl.where(is_key[None, :], scores, float("-inf"))
         raised = tl.maximum(highest, tl.max(scores, axis=1))
         weights = tl.exp2(scores - raised[:, None])
         fading = tl.exp2(highest - raised)  # rescales the earlier sums to the new highest score
-        values = tl.load(v + seen, mask=is_seen, other=0.0)
+        values = tl.load(v + key_offsets, mask=key_mask, other=0.0)
         attended = tl.dot(weights.to(values.dtype), values, attended * fading[:, None], input_precision=PRECISION)
         total = total * fading + tl.sum(weights, axis=1)
         highest = raised
-    tl.store(out + own, attended / total[:, None], mask=is_own)
+    tl.store(out + query_offsets, attended / total[:, None], mask=query_mask)
 
 
 def attend_blocks(q: Tensor, k: Tensor, v: Tensor, chosen: Tensor, sizes: Tensor, queries: int) -> Tensor:

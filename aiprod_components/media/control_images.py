@@ -1,7 +1,9 @@
-"""Draw control videos for `ic_lora`: tracks and poses as coloured lines, depth as grey levels, and a clip without its fine detail.
+"""Draw the control videos that guide the pipeline `ic_lora` (in-context LoRA).
 
-A track is the path of one object through the frames. A "thing" is a flat object in front of a plain background, as in
-the miniature model's videos.
+Tracks and poses are drawn as coloured lines, and depth as shades of grey. The control `detail` is a blurred clip.
+
+A track is the path of one object, as (frame, x, y) points. In function names, a "thing" is a flat object in front
+of a plain background, such as the shapes in the miniature model's videos.
 """
 
 import colorsys
@@ -23,18 +25,20 @@ TRACK_COLOURS = ((255, 64, 64), (64, 255, 64), (64, 128, 255), (255, 255, 64), (
 # Radii of the disc at a track's current position and of the line behind it, as fractions of the frame height.
 DISC_RADIUS = 0.045
 TRAIL_RADIUS = 0.012
-OBJECT_RADIUS = 0.2  # how far a tracked object extends from its centre, in frame heights
-OBJECT_CONTRAST = 32.0  # a pixel that differs from the background by this many levels belongs fully to an object
+OBJECT_RADIUS = 0.2  # how far a tracked object extends from its centre, as a fraction of the frame height
+OBJECT_CONTRAST = 32.0  # a pixel whose value (0 to 255) differs this much from the background belongs fully to an object
 DETAIL_DOWNSCALE = 4  # downscaling factor of the `detail` control
-MAX_PATTERN_CONTRAST = 52  # max levels by which a background's pattern differs from its base colour
-# The rotation of a shape is measured for these numbers of corners. A shape whose moments (see `draw_pose_of`) are all
-# below `MAX_ROUND_MOMENT` counts as round, and has no rotation.
+MAX_PATTERN_CONTRAST = 52  # max difference in pixel value between a background's pattern and its base colour
+# To measure how far a shape has rotated, `draw_pose_of` scores how much it resembles a triangle, a square and a
+# pentagon. These scores, from 0 to 1, are called moments. If all of them are below `MAX_ROUND_MOMENT`, the shape
+# counts as round, and has no rotation.
 CORNER_COUNTS = (3, 4, 5)
 MAX_ROUND_MOMENT = 0.15
-# OpenPose's 18 joints, each as the midpoint of two of COCO's 17 keypoints. The order sets the colours, which pose
-# LoRAs have learned.
+# The 18 joints of an OpenPose skeleton. Each is the midpoint of two of COCO's 17 keypoints: (5, 6) is the neck,
+# between the shoulders, and (0, 0) is simply keypoint 0. A joint's index sets its colour. Keep the order, because
+# pose LoRAs have learned these colours.
 JOINTS = ((0, 0), (5, 6), *((joint, joint) for joint in (6, 8, 10, 5, 7, 9, 12, 14, 16, 11, 13, 15, 2, 1, 4, 3)))
-# Sequences of indices into `JOINTS`; each two neighbours are the ends of a limb.
+# Chains of indices into `JOINTS`. For example, (2, 3, 4) means a limb from joint 2 to 3, and another from 3 to 4.
 LIMB_CHAINS = ((1, 2), (1, 5), (2, 3, 4), (5, 6, 7), (1, 8, 9, 10), (1, 11, 12, 13), (1, 0, 14, 16), (0, 15, 17))
 LIMB_RADIUS = 0.008  # as a fraction of the frame height
 LIMB_BRIGHTNESS = 0.6  # relative to the joints
@@ -49,15 +53,16 @@ def position_at(track: Track, frame: int) -> tuple[float, float]:
 def draw_tracks(tracks: Sequence[Track], *, video: VideoShape, watch: Callable[[], None] = lambda: None) -> UInt8[Tensor, "1 T H W 3"]:
     """Draw on black, in every frame, the line that each track has drawn so far, and a disc where it is now.
 
-    `watch` is called at every frame; what it raises stops the work.
+    `watch` is called at every frame, and may raise an error to cancel the drawing.
     """
     height = video.height
     width = video.width
     images = torch.empty(video.num_frames, height, width, 3, dtype=torch.uint8)
     trails = torch.zeros(len(tracks), height, width)
     regions = [_bounding_region([(x, y) for _, x, y in track], DISC_RADIUS * height) for track in tracks]
-    first = min((int(min(track)[0]) for track in tracks), default=0)  # a track may have begun before the video
-    for frame in range(min(first, 0), video.num_frames):
+    # The earliest frame of any track. It is negative if a track has begun before the video.
+    first_frame = min((int(min(track)[0]) for track in tracks), default=0)
+    for frame in range(min(first_frame, 0), video.num_frames):
         watch()
         image = torch.zeros(height, width, 3)
         for track, trail, region, colour in zip(tracks, trails, regions, cycle(TRACK_COLOURS), strict=False):

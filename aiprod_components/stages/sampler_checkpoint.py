@@ -8,24 +8,32 @@ import torch
 from aiprod_components.diffusion.samplers import Memory
 from aiprod_components.tensors import TensorTree
 
-# The fields of a stream's state that sampler steps change, besides `memory`. A stream is the video (`state.pictures`)
-# or the audio (`state.sound`).
+# A sampler's state has two streams: the video (`state.pictures`) and the audio (`state.sound`). A sampler step
+# changes these fields of a stream:
+#   x         the noisy latents
+#   momentum  the running average of adaptive projected guidance (APG)
+#   velocity  the previous step's prediction, for previews; not every architecture has it
+# A step also changes `memory`, the history of a multistep sampler. That field is a `Memory`, which is saved as a list.
 CHANGED_FIELDS = ("x", "momentum", "velocity")
 
 
 def make_checkpoint(state: Any, **more: Any) -> TensorTree:
-    """Return a checkpoint: the number of finished steps, what they changed in the video and audio streams, and the values in `more`."""
+    """Return a checkpoint with the number of finished steps, and the fields of both streams that steps change.
+
+    `more` has any other values that an architecture needs to resume, such as the state of its noise generator.
+    """
     return TensorTree.of({"done": state.done, "pictures": _changed(state.pictures), "sound": _changed(state.sound), **more})
 
 
 def resume(state: Any, checkpoint: TensorTree, *, device: torch.device) -> tuple[Any, dict[str, Any]]:
-    """Apply a checkpoint to a newly started state. Return that state, and the checkpoint's extra values."""
+    """Apply a checkpoint to a newly started state. Return the resulting state, and the `more` that `make_checkpoint` got."""
     more: dict[str, Any] = checkpoint.open(device)
     streams = {name: _restored(getattr(state, name), more.pop(name)) for name in ("pictures", "sound")}
     return replace(state, done=more.pop("done"), **streams), more
 
 
 def _changed(stream: Any) -> dict[str, Any] | None:
+    """Return the fields of a stream that sampler steps change, or None if the request has no such stream."""
     if stream is None:
         return None
     memory: Memory | None = stream.memory

@@ -1,4 +1,8 @@
-"""Build the response to GET /metrics: gauges from the database and the cluster, the other metrics from dispatchers and ingresses."""
+"""Build the response to GET /metrics.
+
+Gauges are computed from the job database and the state of the cluster. All other metrics are recorded by the
+dispatchers and ingresses, and are merged here.
+"""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
@@ -19,9 +23,10 @@ from deployments.version import find_version
 
 __all__ = ["CONTENT_TYPE_LATEST", "render_metrics"]
 
-VERSION = find_version()  # read at the start, since a checkout can change under a running server
+VERSION = find_version()  # read once at startup, because a git checkout can change while the server runs
 
-Values = Mapping[tuple[str, ...], float]  # a metric's values, by the values of its labels
+# A metric's values, by the values of its labels, such as {("miniature", "queued"): 3}. Without labels, the key is ().
+Values = Mapping[tuple[str, ...], float]
 
 
 def render_metrics(
@@ -36,8 +41,13 @@ def render_metrics(
 ) -> bytes:
     """Return the metrics page in Prometheus' text format.
 
-    `measured` has the gauges read from the job database, and `applications` the status of each Serve application.
-    `counters` has the metrics of each dispatcher, and `requests` the metrics of each ingress.
+    - `measured`: the gauges read from the job database.
+    - `applications`: the status of each Serve application, by name.
+    - `graph`: the current state of the Serve graph, with its model families and their stages.
+    - `counters`: one entry for each dispatcher, with its metrics.
+    - `requests`: one entry for each ingress, with its metrics.
+
+    A `MetricFamily` is Prometheus' term for one metric with all its series. It is unrelated to a model family.
     """
     gauges = {
         **_database_gauges(measured, families=list(graph["families"])),

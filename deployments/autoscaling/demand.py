@@ -1,8 +1,10 @@
 """Estimate the seconds of work that queued and running jobs still need of each stage, from the timings of completed jobs.
 
-Work is counted in the units of `deployments/jobs/work.py`, where a `Task` is the work of one step.
-The capacity planner does not use these estimates. It needs the times of a stage that has its device to itself,
-while these times come from the running replicas, which are slowed down by whatever shares their machines.
+A `Task` is the work of one step, in abstract units that `deployments/jobs/work.py` defines. This module learns
+how many seconds a unit takes.
+
+The timings come from running replicas, which other processes on their machines may slow down. So the capacity
+planner does not use them: it needs the time of a stage that has its device to itself.
 """
 
 from collections.abc import Iterable, Mapping
@@ -22,14 +24,17 @@ class Rates:
     """Tracks seconds per unit of work, by family and stage, as a moving average over finished calls."""
 
     floor: float = FLOOR_SECONDS  # min estimate for a call, in seconds
-    # By (family, stage): the average seconds and the average units of a call.
+    # By (family, stage): two moving averages, the seconds per call and the units per call. Their ratio is the rate.
     _sums: dict[tuple[str, str], tuple[float, float]] = field(default_factory=dict)
 
     def note(self, family: str, stage: str, *, units: float, seconds: float) -> None:
         """Add one finished call to the averages."""
         if units > 0:  # a call without work tells nothing about speed
-            spent, done = self._sums.get((family, stage), (seconds, units))
-            self._sums[family, stage] = spent + NEWEST_WEIGHT * (seconds - spent), done + NEWEST_WEIGHT * (units - done)
+            mean_seconds, mean_units = self._sums.get((family, stage), (seconds, units))
+            self._sums[family, stage] = (
+                mean_seconds + NEWEST_WEIGHT * (seconds - mean_seconds),
+                mean_units + NEWEST_WEIGHT * (units - mean_units),
+            )
 
     def learn(self, tasks: Iterable[Task], receipts: Iterable[StepReceipt]) -> None:
         """Add the calls of a job. Cached results are left out, because they took no time."""
@@ -45,10 +50,10 @@ class Rates:
     def seconds(self, task: Task) -> float:
         """Estimate the time of a call. A stage without timings gets the combined rate of the family's other stages."""
         if (known := self._sums.get((task.family, task.stage))) is None:
-            sums = [each for (family, _), each in self._sums.items() if family == task.family]
-            known = sum(spent for spent, _ in sums), sum(done for _, done in sums)
-        spent, done = known
-        return max(task.units * spent / done if done else 0.0, self.floor)
+            other_stages = [each for (family, _), each in self._sums.items() if family == task.family]
+            known = sum(seconds for seconds, _ in other_stages), sum(units for _, units in other_stages)
+        seconds, units = known
+        return max(task.units * seconds / units if units else 0.0, self.floor)
 
 
 def replica_seconds(receipt: StepReceipt) -> float:

@@ -22,7 +22,9 @@ from deployments.scheduling.state import JOBS_PER_ROUND
 
 MAX_DAYS = 400  # longest period that analytics can cover
 MIN_DRAFT_HOURS = 168.0  # drafts are stored at least this long by default, so that the user has time to choose one to finish
-HOST_BYTES = 2_000_000_000  # the default of `host_bytes`: the RAM for frames and calls that wait in a replica
+# The default of the setting `host_bytes`. It limits a replica's RAM for frames that wait for the video encoder, and
+# separately its RAM for calls that have been prepared and wait for the GPU.
+HOST_BYTES = 2_000_000_000
 HOST_PATTERN = r"(?:[A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\])(?::[0-9]{1,5})?"  # a URL's host, with an optional port
 PREFIX_PATTERN = r"(?:/[A-Za-z0-9_~-][A-Za-z0-9._~:@-]*)*"  # a path under which a proxy serves the API
 RESERVED_PATHS = ("/v1/", "/docs/", "/playground/")  # the API's own paths; as a prefix they would be ambiguous
@@ -42,22 +44,26 @@ def _check_stages(named: list[str]) -> list[str]:
 class CommonArgs(_Strict):
     """Holds the args that every model family has, whatever its architecture."""
 
-    name: str = Field(description="The model's name in requests, and that of its application.")
+    name: str = Field(description="The model's name in requests. Its Serve application has the same name.")
     weights: str | None = Field(
-        default=None, description="A folder, ORG/NAME[@REVISION] on the Hugging Face Hub, or `random`; by default those of the name."
+        default=None,
+        description="A folder, ORG/NAME[@REVISION] on the Hugging Face Hub, or `random`. By default, `name` selects the weights.",
     )
-    loras: str | None = Field(default=None, description="A folder with LoRAs beside those in the weights' folder.")
+    loras: str | None = Field(default=None, description="A folder of LoRAs, which are served in addition to those in the weights' folder.")
     prompt_enhancer: str | None = Field(default=None, description="A causal language model: a name on the hub, a folder, or `default`.")
     depth_estimator: str | None = Field(
         default=None, description="A `transformers` folder of a depth estimation model, for control `depth`."
     )
     pose_estimator: str | None = Field(default=None, description="A `transformers` folder of a ViTPose model, for control `pose`.")
     flow_estimator: str | None = Field(
-        default=None, description="torchvision's RAFT by its name, such as `raft_large`; by default the weights' own, or the shipped one."
+        default=None,
+        description="The name of a torchvision RAFT model for optical flow, such as `raft_large`. "
+        "The default is `raft.safetensors` in the weights' folder, or else the model that comes with AIPROD.",
     )
     reward: str | None = Field(
         default=None,
-        description="A folder of VideoReward, which scores best_of's candidates; by default the weights' own, or the denoiser.",
+        description="A folder with the VideoReward model, which scores the candidates of `best_of`. "
+        "The default is the reward model in the weights' folder. Without one, the denoiser scores them.",
     )
     watermark: str | None = Field(default=None, description="In every frame: visible, invisible, or your own as package.module:factory.")
     acceleration: Literal["none", "regular"] | None = Field(

@@ -1,13 +1,17 @@
-"""Store batches (OpenAI's Batch API): how far each has read its input file, and the outcome of each line, which is one request.
+"""Store batches (OpenAI's Batch API) in the job database.
+
+A batch has an input file with one request per line. The database records how far that file has been read, and the
+result of each line.
 
 A line goes through these states:
 
     taken     it has been read from the file
     open      it has a job, and no result yet
-    deferred  it waits to be tried again, because the host of its media is down; it then becomes open or ended
+    deferred  the host of its media URLs is down, so it waits to be tried again; it then becomes open or ended
     ended     it has a result
 
-One transaction takes a line, creates its job and raises the batch's version. So no crash loses a line or takes it twice.
+One transaction takes a line, creates its job and increments the batch's `version` counter. So a crash cannot lose a
+line or take it twice. A process that has read an older `version` takes nothing.
 Transactions that take or end a batch's lines lock the batch's row first.
 """
 
@@ -29,8 +33,9 @@ from deployments.jobs.tenants import lock_tenant
 
 EXPIRED = "expired"  # the outcome of a batch that has passed its deadline
 AT_ONCE = 500  # lines that are read or deleted in one transaction
-# The column `batch_lines.place` is null for an open line, and numbers the ended lines from 1. This value marks a deferred
-# line. An older release treats such a line as neither open nor ended, and leaves it alone.
+# The column `batch_lines.place` is null for an open line. For ended lines, it counts 1, 2, 3, ... For a deferred line,
+# it is DEFERRED. A server of an older release, which knows no deferred lines, treats such a line as neither open nor
+# ended, and leaves it alone.
 DEFERRED = 0
 
 
@@ -52,7 +57,7 @@ class FailingHost(TypedDict):
 
 
 class Response(TypedDict):
-    """What the batch's endpoint answered to a line: an error, or the video as it was when it was completed."""
+    """The HTTP response to a line's request. `body` is an error, or the API's video object at the time of its completion."""
 
     status_code: int
     request_id: str

@@ -1,4 +1,4 @@
-"""Authenticate callers by their API key, and check its scopes and rate."""
+"""Authenticate a caller by API key, and enforce that key's scopes (permissions) and rate limits."""
 
 import asyncio
 import math
@@ -22,17 +22,20 @@ METRICS = "metrics"
 ADMIN = "admin"  # may read the statistics of all tenants, but not their jobs
 OPERATOR = "operator"  # may manage the jobs of all tenants, but not read their files; includes READ and ADMIN
 SCOPES = (READ, WRITE, METRICS, ADMIN, OPERATOR)
-# The default rate limit of polls allows this many for each job that a tenant may queue: twice what SGLang's client sends.
+# Clients poll their jobs, so reads have a higher rate limit than other requests. By default, the limit is higher by
+# this many requests for each job that a tenant may queue. That is twice as often as SGLang's client polls.
 POLLS_PER_MINUTE = 120
 LOCAL_TENANT = "local"  # the tenant of all requests on a server without keys
 MAX_RETRY_AFTER_SECONDS = 120  # max seconds that a rate-limited caller is asked to wait
 KEY_CHECK_SECONDS = 1.0  # how often a server without keys checks whether the first key has been created
-KEY_CHECK_TIMEOUT = 0.5  # timeout of that check: many requests need no database, and must not wait for one that is down
+# The timeout of that check, in seconds. It is short, because many requests need no database themselves, and must not
+# wait long while the database is down.
+KEY_CHECK_TIMEOUT = 0.5
 
 
 @dataclass(frozen=True)
 class Link:
-    """Names the video that a signed link opens, and when the link expires."""
+    """Describes a signed link: a URL that gives access to one video, without an API key, until it expires."""
 
     video_id: str
     expires_at: int
@@ -45,7 +48,7 @@ class Caller:
     tenant: str
     scopes: frozenset[str]
     key_id: str | None = None
-    link: Link | None = None  # set for a viewer, who has a signed link instead of a key
+    link: Link | None = None  # set if the caller has a signed link instead of a key
     key_expires_at: int | None = None
 
 

@@ -24,10 +24,12 @@ from deployments.telemetry.logs import logger
 log = logger(__name__)
 
 POLL_SECONDS = 0.25  # interval at which all watched jobs are polled, if the database sends no notifications
-POLLS_PER_POSITION = 4  # queue positions are refreshed once in this many poll intervals
-# A queue position is reported again only when it has changed by this fraction. In a long queue, every claim moves all positions.
+POLLS_PER_POSITION = 4  # the jobs' positions in the queue are refreshed every POLLS_PER_POSITION * POLL_SECONDS
+# A queue position is reported again only when it has changed by this fraction. Otherwise, every job that starts would
+# cause an update for all clients in a long queue.
 POSITION_FRACTION = 0.1
-MAX_FOLLOWED_PER_POLL = 5000  # followed jobs per poll: the others wait for later polls, so that watched jobs are not delayed
+# A poll reads only this many of the followed jobs, so that watched jobs are not delayed. Later polls read the rest.
+MAX_FOLLOWED_PER_POLL = 5000
 RETRY_SECONDS = 1.0  # pause after a failed poll
 TIMEOUT_SECONDS = 300.0  # how long clients keep waiting while the database cannot be read
 
@@ -45,6 +47,7 @@ class _Watched:
     watchers: set[asyncio.Event] = field(default_factory=set[asyncio.Event])
 
     def show(self, job: Job | None) -> None:
+        """Store the job's latest state, and wake the clients that watch it."""
         self.job = job
         for watcher in self.watchers:
             watcher.set()
@@ -60,7 +63,7 @@ class Watcher:
         self._followed: dict[str, set[OnEnd]] = {}
         self._due: set[str] = set()  # watched jobs to read next
         self._notified: set[str] = set()  # followed jobs that a notification has named
-        self._unpolled: set[str] = set()  # followed jobs that this round of polls has not reached yet
+        self._unpolled: set[str] = set()  # followed jobs that are left for later polls; see MAX_FOLLOWED_PER_POLL
         self._listener = Listener(storage.database, CHANGED, self._hear)
         self._polling: asyncio.Task[None] | None = None
         self._asked = asyncio.Event()

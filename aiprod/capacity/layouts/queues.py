@@ -22,30 +22,31 @@ def requests_of(costs: Costs) -> list[tuple[ModelCost, RequestCost]]:
 
 
 def queueing_model_of(costs: Costs, layout: Layout, *, seed: int = 0) -> Model:
-    """Return the queueing model of a layout, with all of its replicas running."""
-    servers = [_SimulatedDeployment(each, costs, layout) for each in layout.deployments if each.gpu_indices]
+    """Return the queueing model of a layout, with all of its replicas running. `Model` is the simulator's input, not a video model."""
+    deployments = [_SimulatedDeployment(each, costs, layout) for each in layout.deployments if each.gpu_indices]
     # For each stage: the index of its queue in the model, and the description of its deployment.
-    by_stage = {stage_id: (number, each) for number, each in enumerate(servers) for stage_id in each.process.stages}
-    jobs: list[tuple[StageVisit, ...]] = []
+    by_stage = {stage_id: (number, each) for number, each in enumerate(deployments) for stage_id in each.process.stages}
+    jobs: list[tuple[StageVisit, ...]] = []  # for each typical request: the visits that it makes
     for model, request in requests_of(costs):
-        # If the planner has added the option `split`, each denoiser call becomes two calls, one for each transformer.
+        # Some models have two transformers. With the option `split`, each is a stage, so a denoiser call becomes two
+        # calls. `model.second` is the fraction of the sampling that the second transformer does.
         calls = _split(request.calls, model.second) if "split" in layout.options[model.name] else request.calls
         visits: list[StageVisit] = []
         for call in calls:
             stage_id = StageId(model.name, call.stage)
-            queue_index, server = by_stage[stage_id]
-            visits.append(server.visit(queue_index, stage_id, call))
+            queue_index, deployment = by_stage[stage_id]
+            visits.append(deployment.visit(queue_index, stage_id, call))
         jobs.append(tuple(visits))
-    # For each class of requests: the index of its model.
+    # For each entry of `jobs`: the index of its video model in `costs.models`.
     families = tuple(number for number, model in enumerate(costs.models) for _ in model.requests)
-    return Model(tuple(each.queue for each in servers), tuple(jobs), families, costs.overhead, slots=layout.slots, seed=seed)
+    return Model(tuple(each.queue for each in deployments), tuple(jobs), families, costs.overhead, slots=layout.slots, seed=seed)
 
 
 class _SimulatedDeployment:
     """Describes one deployment to the simulator. Call times are those on the deployment's first GPU."""
 
     def __init__(self, deployment: Deployment, costs: Costs, layout: Layout) -> None:
-        # For each model: the variant whose memory-saving options the layout has chosen.
+        # A variant is a model with one set of memory-saving options. Pick the variants that the layout has chosen.
         variants = {model.name: each for model in costs.models for each in model.variants if each.options == layout.options[model.name]}
         stages = {stage_id: variants[stage_id.family].stages[stage_id.stage] for stage_id in deployment.stage_ids}
         self.process = Process(deployment.name, stages, is_shared=deployment.is_shared)
@@ -55,7 +56,8 @@ class _SimulatedDeployment:
         self._is_shared_group = self.process.is_shared and deployment.ranks > 1  # several stages share one multi-GPU replica
         if self._is_shared_group:
             (model,) = costs.models
-            self.process = shared_group(model, variants[model.name], self._gpu, ranks=deployment.ranks, is_whole=layout.form == "shared")
+            has_all_stages = layout.form == "shared"
+            self.process = shared_group(model, variants[model.name], self._gpu, ranks=deployment.ranks, is_whole=has_all_stages)
 
     @property
     def queue(self) -> StageQueue:

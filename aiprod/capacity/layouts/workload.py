@@ -1,4 +1,8 @@
-"""Derive the workload that a layout is sized for, from typical requests, a traffic file or a server's finished jobs."""
+"""Derive the workload that a layout is sized for: which requests arrive, and how often.
+
+The source is a list of typical requests, a traffic file (which describes arrivals over time), or a server's
+finished jobs.
+"""
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -39,8 +43,9 @@ def plan_requests(
 ) -> list[tuple[PlannedRequest, float]]:
     """Plan requests as the server would, and return each with its fraction of the traffic.
 
-    Without requests, all models make their default video equally often. Otherwise a model that no request names gets its default video
-    with a fraction of 0, so that its memory is still planned. Raises InvalidRequestError.
+    If `requests` is empty, all models make their default video equally often. A request without a `model` goes to
+    the first family. A model that gets no request is added with its default video and a fraction of 0, so that
+    its memory is still planned. Raises InvalidRequestError.
     """
     names = [family.name for family in families]
     repeated = next((name for name in names if names.count(name) > 1), None)
@@ -57,8 +62,9 @@ def plan_requests(
 def _plan(body: Mapping[str, Any], reader: RequestReader) -> PlannedRequest:
     """Plan one request, with a sample prompt, and with a grey image for each required image that the body lacks."""
     files: dict[str, bytes] = {}
-    if family := reader.families.get(str(body["model"]).partition("/")[0]):  # `model` may have a suffix after a slash
-        needed = [RENAMED.get(name, name) for name in family.required_fields]  # under their names in the API
+    family_name = str(body["model"]).partition("/")[0]  # `model` may be FAMILY/PIPELINE
+    if family := reader.families.get(family_name):
+        needed = [RENAMED.get(name, name) for name in family.required_fields]  # the required fields, as the API names them
         files = {name: grey_image(family) for name in needed if name not in body}
     if "reference_images" in files:  # this field is a list, whose entries refer to uploaded files by name
         body = {**body, "reference_images": [{"file": "reference_images"}]}

@@ -1,4 +1,8 @@
-"""Implement `aiprod doctor`, which prints the report of `doctor.py`, or with `--gpu` runs the checks of `gpu_check`."""
+"""Implement `aiprod doctor`, which prints what `doctor.py` finds out about this machine.
+
+With `--gpu`, the command instead runs the checks of the package `gpu_check`, and writes their results to a
+report file. The checks use small test models, unless `--model` names a real model.
+"""
 
 from dataclasses import asdict
 from pathlib import Path
@@ -32,9 +36,9 @@ def doctor(
     request: Annotated[list[str] | None, typer.Option(metavar="FIELD=VALUE", help=REQUEST_HELP)] = None,
 ) -> None:
     """Show what this machine has: device, memory, disk, a running server, extras and versions."""
-    model_option = first_given_option({"--arg": arg, "--request": request})
-    if model_option and not model:
-        raise InvalidRequestError(f"{model_option} needs --model; add that, or leave it out", field="model")
+    option_needing_model = first_given_option({"--arg": arg, "--request": request})
+    if option_needing_model and not model:
+        raise InvalidRequestError(f"{option_needing_model} needs --model; add that, or leave it out", field="model")
     if gpu:
         from aiprod.cli.gpu_check import default_report_path
 
@@ -43,8 +47,8 @@ def doctor(
         named_model = _fetch_model(model, arg or [], request or []) if model else None
         _check_gpus(file, only=only or "", model=named_model, as_json=as_json)
         return
-    if gpu_option := first_given_option({"--out": out, "--only": only, "--model": model}):
-        raise InvalidRequestError(f"{gpu_option} needs --gpu; add that, or leave it out", field="gpu")
+    if option_needing_gpu := first_given_option({"--out": out, "--only": only, "--model": model}):
+        raise InvalidRequestError(f"{option_needing_gpu} needs --gpu; add that, or leave it out", field="gpu")
     from aiprod.cli.diagnosis.doctor import examine_machine, format_report
 
     report = examine_machine()
@@ -52,7 +56,7 @@ def doctor(
         print_json(asdict(report))
     else:
         print_fields(format_report(report))
-    if report.decoder_error:
+    if report.decoder_error:  # this machine could not decode a test image or video
         raise typer.Exit(FAILED)
 
 

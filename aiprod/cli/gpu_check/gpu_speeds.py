@@ -1,6 +1,6 @@
 """Measure a GPU's matmul, attention, convolution and memory speeds, with the tensor shapes of Wan 2.2 5B's default video.
 
-All inputs are random: a GPU multiplies zeros with less power, and therefore at a higher clock.
+All inputs are random. With zeros, a GPU would draw less power and run at a higher clock, so it would seem too fast.
 """
 
 import warnings
@@ -29,12 +29,16 @@ HEADS = 24
 HEAD_DIM = 128  # channels per attention head
 WIDTH = HEADS * HEAD_DIM
 FEED_FORWARD_WIDTH = 14_336
-DECODER_SHAPE = (6, 352, 640, 256)  # frames, height, width and channels in the VAE decoder's last block; two frames are causal context
+# The frames, height, width and channels of the input to the VAE decoder's last block. The first two frames are only
+# context for the causal convolution, so the output has four frames.
+DECODER_SHAPE = (6, 352, 640, 256)
 COPY_BYTES = 500_000_000  # bytes per copy, far more than a GPU's caches hold
 NEEDED_BYTES = 3e9  # free bytes that the check needs; the float32 matmul takes the most
-TIMING_SECONDS = 1.0  # seconds for which each speed is timed, so that the clock settles at the power limit
-LAUNCHES = 500  # kernel launches per round; with more than the driver's queue holds, the host would wait for the GPU
-ROUNDS = 11  # rounds of kernel launches; the median is reported
+TIMING_SECONDS = 1.0  # how long each speed is timed; the GPU's clock needs that long to settle under its power limit
+# The host's time to launch a kernel is measured in ROUNDS rounds of LAUNCHES launches, and the median is reported.
+# A round must fit into the driver's launch queue. Otherwise the host would wait for the GPU.
+LAUNCHES = 500
+ROUNDS = 11
 MIN_TF32_CAPABILITY = 8  # the first compute capability that supports TF32
 
 # PyTorch's fused attention backends, by their names in the report.
@@ -46,7 +50,7 @@ FUSED_BACKENDS: Mapping[str, SDPBackend] = {
 
 
 def check_speeds(context: CheckContext) -> Measured:
-    """Measure the GPU, and store the result for `load_measured_speeds`."""
+    """Measure the GPU, and write the speeds to a file, from which `load_measured_speeds` reads them."""
     require_cuda(context)
     require_free_memory(NEEDED_BYTES)
     properties = torch.cuda.get_device_properties(context.device)

@@ -1,6 +1,7 @@
 """Implement `aiprod calibrate`, which measures a model's MagCache table.
 
-Requests with `--acceleration regular` use that table to decide which denoising steps to skip.
+Requests with `--acceleration regular` use that table to decide which denoising steps to skip. A table holds for one
+number of steps, either with guidance or without. The output file can have several tables.
 """
 
 import math
@@ -24,14 +25,15 @@ if TYPE_CHECKING:
     from aiprod_components.families.base import Family
 
 OUTPUT_HELP = "The JSON file. It keeps one table for each number of steps with guidance, and one without."
-# Family args that calibration ignores. `split` gives a model's two transformers separate processes, but here one holds both.
-# `magnitudes` names the file of MagCache tables, which may not exist yet.
+# The family args (`--arg`) that calibration ignores:
+# - `split` runs a model's two transformers in separate processes, but calibration runs both in this process.
+# - `magnitudes` names the file of MagCache tables, which may not exist yet.
 SERVER_ONLY_ARGS = ("split", "magnitudes")
 
 
 @with_settings
 def calibrate(
-    prompts: Annotated[list[str], typer.Argument(help="One or more typical prompts. Each takes an exact sampling.", show_default=False)],
+    prompts: Annotated[list[str], typer.Argument(help="Typical prompts. Each is sampled once, with no step skipped.", show_default=False)],
     output: Annotated[Path, typer.Option("--output", "-o", help=OUTPUT_HELP, show_default=False)],
     weights: Annotated[str | None, typer.Option(help="A folder of weights for --model, or ORG/NAME on the hub.")] = None,
     arg: FamilyArg = None,
@@ -55,9 +57,11 @@ def calibrate(
         if not math.isfinite(value):
             raise InvalidRequestError(f"--{name} must be a finite number, got {value}; give one such as 0.1", field=name)
     refuse_stdout(output)
-    # The output may be the file of `--arg magnitudes`: its other tables are kept. `read_tables` refuses any other existing file.
+    # The output file may already exist with other tables, which are kept. If it exists with any other content,
+    # `read_tables` raises an error, so that the file is not overwritten.
     check_output(output)
     existing_tables = read_tables(output) if output.is_file() else ()
+    # Calibration needs a plain run: no skipped steps, no draft, and no streaming.
     exact_settings = replace(settings, acceleration=NO_ACCELERATION, draft=None, stream=None)
 
     @cache

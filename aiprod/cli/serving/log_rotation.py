@@ -17,9 +17,11 @@ POLL_SECONDS = 5.0  # between two checks of its size
 def rotating(log: IO[bytes]) -> Iterator[None]:
     """While the block runs, move the log's content to NAME.1 whenever it is too large, replacing the previous NAME.1.
 
-    The server's processes have the file open, so it is copied and then truncated, not renamed. A line written in between is lost.
+    The file cannot be renamed, because the server's processes have it open. So it is copied and then truncated.
+    A line that is written between the copy and the truncation is lost.
     """
-    fcntl.fcntl(log, fcntl.F_SETFL, fcntl.fcntl(log, fcntl.F_GETFL) | os.O_APPEND)  # so that writers continue at the new end
+    # In append mode, writers continue at the start of the truncated file, instead of at their old offset.
+    fcntl.fcntl(log, fcntl.F_SETFL, fcntl.fcntl(log, fcntl.F_GETFL) | os.O_APPEND)
     stopped = threading.Event()
 
     def watch() -> None:
@@ -37,7 +39,7 @@ def rotating(log: IO[bytes]) -> Iterator[None]:
 
 
 def _rotate(log: IO[bytes]) -> None:
-    # The log lies in a folder that other users can write to, so the copy must be a new file that only its owner can read.
+    # Other users may be able to write to the log's folder. So the copy must be a new file, which only its owner can read.
     older = Path(f"{log.name}.1")
     with suppress(FileNotFoundError, PermissionError):
         older.unlink()

@@ -1,9 +1,11 @@
 """Manage the output folder of `aiprod batch`: the videos, a table of results, and the state needed to resume.
 
-results.csv      a row for each request: its file, or why it has none
+A batch's input file has one request per row. The output folder has these files besides the videos:
+
+results.csv      a line for each request: the name of its video file, or the reason why there is none
 .results.jsonl   a line for each result, appended after its video is written
 .written.jsonl   the checksum of each file that was written
-.pending.json    the batch that has been sent, until all of its results are here
+.pending.json    the batch that was sent to the server; kept until all of its results are downloaded
 """
 
 import csv
@@ -26,7 +28,7 @@ from aiprod_components.files.user_files import write_file
 RESULTS_TABLE = "results.csv"
 UNSAFE_IN_NAMES = re.compile(r'[\x00-\x1f<>:"/\\|?*\ud800-\udfff]|^[.\s-]')  # characters that are unsafe in a file name
 MAX_NAME_LENGTH = 50  # characters of a row's id that its file name keeps
-FORMULA = re.compile(r"\s*[=+\-@＝＋－＠]|[\t\r\n]")  # the start of a cell that a spreadsheet would evaluate
+FORMULA = re.compile(r"\s*[=+\-@＝＋－＠]|[\t\r\n]")  # the start of a CSV cell that a spreadsheet would run as a formula
 
 
 @dataclass(frozen=True)
@@ -53,7 +55,7 @@ class Outcome:
 
 
 class BatchFolder:
-    """Reads and writes the output folder, which it creates if needed. It never overwrites the `inputs`."""
+    """Reads and writes the output folder, and creates it if needed. `inputs` are the user's input files, which are never overwritten."""
 
     def __init__(self, path: Path, *, inputs: Iterable[Path] = ()) -> None:
         if path.exists() and not path.is_dir():

@@ -1,7 +1,10 @@
-"""Move GPUs from one Ray cluster to the "favoured" cluster, and delete the giving cluster if it was replaced or abandoned.
+"""Move GPUs between two Ray clusters during an upgrade, and delete a cluster that was replaced or abandoned.
 
-The favoured cluster is the new (pending) one during a healthy upgrade, and otherwise the active one (see `loop.py`).
-The progress deadline, `Service.deadline`, is how long an upgrade may stall before it is given up.
+The cluster that receives GPUs is called "favoured". During a healthy upgrade, that is the new (pending) cluster.
+Otherwise it is the active cluster (see `loop.py`). The other cluster is the "giving" cluster.
+
+To drain a cluster is to make it claim no more jobs, while it finishes its running jobs.
+An upgrade is given up when it has made no progress for `Service.deadline` seconds.
 """
 
 from collections import Counter
@@ -16,14 +19,15 @@ from aiprod.kubernetes.supervisor import clusters
 from aiprod.kubernetes.supervisor.handover import Situation, choose_givers, count_milestones, decide, is_stuck
 
 SETTLE_SECONDS = 15.0  # the wait after freeing a GPU; Kubernetes' scheduler retries a waiting pod within 10 s
-DRAINING_DEADLINE_FACTOR = 6  # the factor on the progress deadline while a drained cluster is still finishing jobs
+DRAINING_DEADLINE_FACTOR = 6  # `Service.deadline` is this many times longer while a drained cluster still has jobs
 UNRESPONSIVE_SECONDS = 300.0  # a cluster whose head does not answer for this long loses its GPUs; its jobs are requeued
-ROUTING_SECONDS = 10.0  # time for all nodes to route new connections to the cluster that the Service has switched to
-RECONNECT_SECONDS = 15.0  # time for keep-alive connections to move to that cluster, and for the proxies' metrics to show it
+# After an upgrade, the Kubernetes Service sends clients to the new cluster. Two waits follow that switch.
+ROUTING_SECONDS = 10.0  # time for all nodes to route new connections to the new cluster
+RECONNECT_SECONDS = 15.0  # time for keep-alive connections to move there, and for the metrics of Serve's proxies to show that
 
 
 class ConditionTimer:
-    """Measures how long a condition has been true at every check."""
+    """Measures how long a condition has been true without interruption, as seen by repeated calls of `seconds`."""
 
     def __init__(self) -> None:
         self._began: float | None = None
@@ -42,7 +46,7 @@ class ConditionTimer:
 
 
 class GPUTransfer:
-    """Takes GPUs from one cluster, step by step.
+    """Takes GPUs from the giving cluster, step by step. `say` is called with a message about each event.
 
     The supervisor creates a new instance when the clusters' roles change, or when it restarts.
     """
@@ -50,12 +54,14 @@ class GPUTransfer:
     def __init__(self, server: ApiServer, *, say: Callable[[str], None]) -> None:
         self._server = server
         self._say = say
-        self._is_empty = False  # the cluster is drained, and has been seen without a job
+        # The state of the giving cluster.
+        self._is_empty = False  # it is drained, and has been seen without a job
         self._is_unresponsive = False  # its head has not answered for UNRESPONSIVE_SECONDS
         self._has_moved_connections = False  # its clients have been told to reconnect
-        self._jobs = 0  # its unfinished jobs when it was last drained
-        self._expected_pods = 0  # how many scheduled pods the favoured cluster will have once it uses all that was freed
-        self._freed_resources: set[str] = set()  # the names of the resources that were freed for those pods
+        self._jobs = 0  # the number of its unfinished jobs, at the last count during draining
+        # The progress of the transfer.
+        self._expected_pods = 0  # how many of the favoured cluster's pods should have a node, given the resources freed so far
+        self._freed_resources: set[str] = set()  # the names of the Kubernetes resources that were freed for those pods
         self._best_milestones = Counter[str]()  # the pending cluster's best progress so far; see `count_milestones`
         self._stall_timer = ConditionTimer()  # how long the upgrade has made no progress
         self._settled_timer = ConditionTimer()  # how long no GPU pod has been terminating

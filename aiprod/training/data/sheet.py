@@ -19,17 +19,17 @@ from aiprod_components.media.readers.image_decoder import fit_image
 FRAME_HEIGHT = 120  # height of a frame on the sheet, in pixels
 TEXT_HEIGHT = 28  # height of the two text lines below a clip's frames, in pixels
 MAX_STRIP_WIDTH = 640  # max width of one clip's frames together, in pixels
-MAX_CLIPS = 300  # a larger dataset is sampled evenly
+MAX_CLIPS = 300  # max clips on a sheet; from a larger dataset, clips are picked at even intervals
 SHEET_ASPECT = 1.6  # width / height that the whole sheet should roughly have
 
 
 def make_sheet(clips: Sequence[Clip]) -> Image.Image | None:
     """Draw the sheet of the clips that are used in training. Return None if no clip is used."""
-    used = [clip for clip in clips if clip.bucket is not None]
+    used = [clip for clip in clips if clip.bucket is not None]  # a bucket is a training size; a clip without one is left out
     if not used:
         return None
     shown = used if len(used) <= MAX_CLIPS else [used[index * len(used) // MAX_CLIPS] for index in range(MAX_CLIPS)]
-    width = max(_frame_width(clip) * SHEET_IMAGES for clip in shown)
+    width = max(_frame_width(clip) * SHEET_IMAGES for clip in shown)  # the column width; a clip shows SHEET_IMAGES frames
     # The number of columns that brings the sheet closest to the desired aspect ratio.
     columns = max(round((len(shown) * (FRAME_HEIGHT + TEXT_HEIGHT) * SHEET_ASPECT / width) ** 0.5), 1)
     sheet = Image.new("RGB", (columns * width, ceil(len(shown) / columns) * (FRAME_HEIGHT + TEXT_HEIGHT)), "white")
@@ -41,11 +41,12 @@ def make_sheet(clips: Sequence[Clip]) -> Image.Image | None:
 def choose_sheet_path(dataset: Path, rows: Sequence[Row], *, requested: Path | None) -> Path:
     """Return the path to write the sheet to: `requested` if given, or else a path beside the `dataset`.
 
-    The default path overwrites none of the user's images, only an earlier sheet. Raises InvalidRequestError if
-    `requested` cannot be used.
+    The default path is NAME-sheet.png. If that file exists and is not an earlier sheet, the path is NAME-2-sheet.png,
+    and so on. Raises InvalidRequestError if `requested` cannot be used.
     """
     if requested is not None:
         inputs = (file for row in rows for file in (row.video, row.reference, row.mask, row.first_frame))
+        # A sheet must not overwrite the dataset's files. It may overwrite an earlier sheet, which has a mark in its header.
         check_output(requested, inputs=() if has_sheet_mark(requested) else (dataset, *inputs), field="sheet")
         return requested
     source = Path(os.path.normpath(dataset.absolute()))

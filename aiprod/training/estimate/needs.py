@@ -1,6 +1,7 @@
 """Estimate the time, RAM and disk space of a pretraining run, in total and for each part.
 
-A part is one network or training phase of the new model. A span is a piece of a clip that is one training example.
+A new model is trained in parts. A part is one network, such as the VAE, or one phase of a
+network's training. `pretrain/parts.py` lists the parts. A span is a piece of a clip that serves as one training example.
 """
 
 from collections.abc import Mapping, Sequence
@@ -27,21 +28,24 @@ from aiprod.training.pretrain.pixels import CROPS_PER_SPAN, FITTED_CROPS_PER_SPA
 from aiprod.training.pretrain.recipe import ModelRecipe
 from aiprod_components.models.aiprod_v2.specified import TEXT_ENCODER
 
-# Assumed values, except where a measurement is named.
-LAYER_SECONDS = 80e-6  # CPU time to launch the kernels of one layer; a faster GPU waits for it
-HOST_UPDATE_SECONDS = 3e-9  # optimizer and EMA update of one parameter that is offloaded to RAM
+# The values in this group are assumptions, not measurements.
+LAYER_SECONDS = 80e-6  # CPU time to launch the kernels of one layer; no GPU can run a layer faster than this
+HOST_UPDATE_SECONDS = 3e-9  # CPU time for the optimizer and EMA update of one parameter that is offloaded to RAM
 DISK_SPEED = 300e6  # bytes per second
 INTERCONNECT_SPEED = 100e9  # bytes per second between the GPUs of one machine (NVLink)
 CAPTION_SECONDS = 0.015  # to encode one caption with T5 and write it to the cache
 PROCESS_BYTES = 3e9  # RAM for Python, torch and the clips of one step
 TEXT_ENCODER_BYTES = 1.1e9  # RAM for the text encoder, mT5 base in float32
 
-SPLITTING_SECONDS = 1.8  # CPU seconds to split one second of 1080p, on a 2 GHz Xeon: benchmarks/results/splitting.json
+# CPU seconds that `aiprod data split` takes to cut one second of 1080p video into clips. Measured on a 2 GHz Xeon:
+# benchmarks/results/splitting.json.
+SPLITTING_SECONDS = 1.8
 
 # Groups of parts, by the data that they train on.
-CONTROLS = ("canny", "flow", *OPTIONAL_CONTROLS)  # the in-context LoRAs
+CONTROLS = ("canny", "flow", *OPTIONAL_CONTROLS)  # the LoRAs that make a video follow a control video, such as edges
 PARTS_WITH_OWN_LATENTS = (*CONTROLS, *CAMERAS)  # parts that encode their own version of the clips, such as edges
-# Parts that train on the cached latents of whole spans.
+# Parts that train on the cached latents of whole spans. PHASES are the denoiser's phases. The part "sound" learns to
+# generate audio, and "listening" learns to follow given audio.
 PARTS_ON_LATENTS = (*PHASES, "refiner", "distilled", *PARTS_WITH_OWN_LATENTS, "sound", "listening")
 PARTS_ON_CROPS = ("vae", "upsampler", "preview", "tiny_decoder")  # parts that train on small crops of decoded frames
 FLOAT16_BYTES = 2  # bytes per cached value (float16)
@@ -64,9 +68,10 @@ class DataAmount:
 
     @classmethod
     def of(cls, recipe: ModelRecipe, footage: Footage | None) -> Self:
-        """Return the amount for the recipe's `hours` of video if that is set, or else the amount in the actual `footage`."""
+        """Return the amount of data in `footage`, the user's clips. If `recipe.hours` is set, assume that many hours of video instead."""
         if recipe.hours is not None:
             spans = 3600 * recipe.hours / recipe.video.seconds
+            # `recipe.sound` is a bool: either all spans have audio, or none.
             return cls(spans, recipe.size.num_frames, 3600 * recipe.hours, audio_spans=spans * recipe.sound, captions=spans)
         assert footage is not None
         trained = footage.trained

@@ -1,6 +1,7 @@
-"""Register a run's LoRAs, so that servers on this machine find them by name.
+"""Publish the LoRAs of a training run, so that servers on this machine find them by name.
 
-A name that another run has registered stays with that run until the user moves it.
+To publish (or register) a LoRA is to copy its file into the user's data folder. Such a copy is called a version.
+The run that has published a name owns it. Another run can take the name only if the user asks for that.
 """
 
 import filecmp
@@ -14,23 +15,23 @@ from aiprod_components.lora.trained import owner_of, publish, published_loras
 
 
 def register_loras(recipe: TuningRecipe, family: Family, *, folder: Path, take_over_name: bool = False) -> Path | None:
-    """Register this run's LoRAs under their name, and return None. With `take_over_name`, do so even if another run holds the name.
+    """Publish the LoRAs of the run in `folder`, and return None.
 
-    Otherwise, if another run holds the name, register nothing, and return that run's folder, or its registered file
-    if the folder is gone.
+    If another run owns the name, publish nothing and return that run's folder. If that folder is gone, return the
+    other run's published file. With `take_over_name`, publish even if another run owns the name.
     """
     files = lora_files(recipe, family, folder=folder)
 
     def owned_by_others(served: dict[str, Path]) -> list[Path]:
-        """Return the registered files, among `served`, that have the names of this run's LoRAs but come from another run."""
+        """Return the versions in `served` (by LoRA name) that have one of this run's names, but come from another run."""
         versions = ((served[file.stem], file) for file in files if file.stem in served and not take_over_name)
         return [version for version, file in versions if not _is_own(version, file)]
 
     if taken := [version for version in owned_by_others(family.trained_lora_files) if _is_usable(version, family)]:
         owner = owner_of(taken[0])
         return owner if owner is not None and owner != folder.resolve() and is_run(owner) else taken[0]
-    # A family may be registered under several keys. Under each, leave alone what another run has registered, such as
-    # a LoRA for other weights with the same model name.
+    # A family finds its LoRAs under several keys, such as the model's name and a hash of its weights' location. Skip a
+    # key under which another run owns the name. That run may have trained other weights with the same model name.
     for key in family.lora_keys:
         if owned_by_others(published_loras(key)):
             continue
@@ -40,14 +41,14 @@ def register_loras(recipe: TuningRecipe, family: Family, *, folder: Path, take_o
 
 
 def _is_usable(version: Path, family: Family) -> bool:
-    """Return whether the family can use a served file, which may be for other weights of the same name."""
+    """Return whether the family can use a published version. It may have been trained for other weights with the same model name."""
     return not any(lora.path == version and lora.fault for lora in family.loras.values())
 
 
 def _is_own(version: Path, file: Path) -> bool:
-    """Return whether the registered file `version` equals `file`, or an earlier result of its run.
+    """Return whether the published `version` equals `file`, or one of the checkpoints of the run that wrote `file`.
 
-    A copy of a run's folder is another run.
+    A copy of a run's folder counts as another run, even though its files are equal.
     """
     folder = file.parent
     owner = owner_of(version)

@@ -45,7 +45,10 @@ def tokens_of(latents: Float[Tensor, "B C T H W"]) -> Float[Tensor, "B S C"]:
 
 
 def grid_of(tokens: Float[Tensor, "B S C"], *, shape: tuple[int, int, int]) -> Float[Tensor, "B C T H W"]:
-    """Arrange tokens in a grid of `shape`: latent frames, height and width. Any guide tokens after the video's are dropped."""
+    """Arrange tokens in a grid of `shape`: latent frames, height and width.
+
+    The video's tokens may be followed by guide tokens, which condition it on given frames. These are dropped.
+    """
     t, h, w = shape
     return rearrange(tokens[:, : t * h * w], "b (t h w) c -> b c t h w", t=t, h=h, w=w)
 

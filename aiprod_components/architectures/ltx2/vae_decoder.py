@@ -1,4 +1,7 @@
-"""Decode LTX-2's latents to frames, in tiles and on several ranks if needed. The base class encodes them as a video file."""
+"""Decode LTX-2's latents to frames, in tiles and on several ranks if needed.
+
+The base class `VideoDecoder` writes the frames to a video file.
+"""
 
 from collections.abc import Iterable, Iterator
 from functools import partial
@@ -22,7 +25,7 @@ from aiprod_components.tensors import Latents
 
 
 class LTX2VAEDecoder(MultiRankDecoder):
-    """The VAE decoder stage. `_local` is this process's `TileDecoder`."""
+    """The VAE decoder stage. Each rank holds a VAE in a `TileDecoder`; the base class stores this process's in `self._local`."""
 
     def __init__(self, family: LTX2Family, *, device: torch.device, ranks: Ranks | None = None) -> None:
         """Load the VAE. With `ranks`, other processes decode some of the tiles."""
@@ -30,18 +33,22 @@ class LTX2VAEDecoder(MultiRankDecoder):
         self._normalization = Normalization.of_video(family, device=device)
         self._dtype = family.dtype
         self._tiling = family.options.tiling
-        # The memory budget decides the size of the tiles. With the option `reference`, the tiles are fixed.
+        # The memory budget decides the size of the tiles. The option `reference` asks for the same frames as diffusers
+        # makes, bit for bit. That needs tiles of a fixed size, so there is then no budget.
         self._budget = None if family.options.reference else memory_budget_of(family, device)
         self._rank_count = 1 if ranks is None else ranks.count
 
     def vae_frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
-        """Yield decoded frames, a few at a time. Progress counts clips."""
+        """Yield decoded frames, a few at a time.
+
+        A long video consists of several overlapping clips. Progress is reported after each clip.
+        """
         for number, clip in enumerate(call.clips, start=1):
             repeated = call.overlap if number > 1 else 0  # frames that overlap the previous clip, and are dropped
             latents = self._normalization.denormalize(cast(Latents, clip).video.to(self._device, self._dtype))
             latents = latents.to(self._local.vae.dtype)
             for part in decode_tiled(self._decode, latents, tiling=self._tiling, budget=self._budget, ranks=self._rank_count):
-                yield from in_bytes(part[:, :, repeated:])
+                yield from in_bytes(part[:, :, repeated:])  # converts the frames to uint8
                 repeated = max(repeated - part.shape[2], 0)
             progress.advance(number, len(call.clips))
 

@@ -1,7 +1,9 @@
-"""Run the text encoder and VAE encoder stages of a modular pipeline, which turn a prompt and its media into the denoiser's inputs.
+"""Run the text encoder and VAE encoder stages, which turn a prompt and its media into the denoiser's inputs.
 
-Uploads are decoded on the CPU while a call is prepared. The pipeline steps ("blocks") that resize them run at that
-time too; `kinds.py` lists them under `PREPARING_STAGE`.
+These stages serve diffusers' modular pipelines. Such a pipeline is a sequence of steps, which diffusers calls blocks.
+
+`prepare` runs on the CPU. It decodes the uploads, and runs the blocks that resize them. `kinds.py` lists these
+"preparing" blocks under `PREPARING_STAGE`. Then `run` runs the stage's own blocks.
 """
 
 from collections.abc import Callable
@@ -38,8 +40,10 @@ ReportProgress = Callable[[], None]  # called during long work; raises if the jo
 class PreparedImages:
     """A call whose uploads have been read.
 
-    `given` has the pipeline's inputs by name, and `made` the outputs of the preparing blocks. `first` is a coarse
-    grid of the first frame's colours, which the quality check compares with the finished video.
+    - `given`: the pipeline's inputs, by name.
+    - `made`: the outputs of the preparing blocks, by name.
+    - `first`: a coarse grid of colours of the uploaded first frame, if there is one. The quality check compares
+      this grid with the start of the finished video.
     """
 
     given: Values
@@ -48,7 +52,11 @@ class PreparedImages:
 
 
 class _Encoder:
-    """The base of both encoder stages. A result is a pair: the names of the inputs, and the outputs that later stages get."""
+    """The base of both encoder stages.
+
+    `parts` has the loaded components that the stage's blocks use, such as networks, by name.
+    `run` returns a pair: the names of the pipeline's inputs, and the blocks' outputs that later stages get.
+    """
 
     def __init__(self, family: ModularFamily, stage: str, parts: Values) -> None:
         self._family = family
@@ -61,13 +69,14 @@ class _Encoder:
         if (images := _images_of(call)) is None:
             return 0
         pixels = images.frame_count * images.video.height * images.video.width
-        # A model without rules for references crops them to the video's size. Others hold each image whole and
-        # scaled.
+        # References are uploads that show the model what to put into the video. If the model has no rules for their
+        # sizes, each reference image is cropped to the video's size.
         if (references := self._family.references_of(images)) is None:
             return 3 * (pixels + len(images.references) * images.video.height * images.video.width)
-        scaled = references.image_tokens * references.grid.space**2
-        pixels += scaled + sum(map(guess_pixels, images.references))
-        return 3 * pixels + self._timed_bytes(references)
+        # Otherwise, each reference image is in RAM twice: scaled for the model, and in its original size.
+        scaled_pixels = references.image_tokens * references.grid.space**2  # a token covers `space` x `space` pixels
+        pixels += scaled_pixels + sum(map(guess_pixels, images.references))
+        return 3 * pixels + self._timed_bytes(references)  # `_timed_bytes` counts the reference videos and audio
 
     def prepare(self, call: Encode, progress: Progress) -> PreparedImages:
         given = self._inputs.for_prompt(cast(str, call.prompt)) if isinstance(call, EncodePrompt) else {}

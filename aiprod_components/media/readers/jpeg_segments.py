@@ -1,12 +1,16 @@
-"""Parse the segments of a JPEG (ITU-T T.81), and complete a file that lacks its end marker. This runs in the sandbox."""
+"""Parse the segments of a JPEG (ITU-T T.81), and complete a file that lacks its end marker.
+
+A segment is a marker (0xFF and a code), a length of two bytes, and content. A scan is one pass of compressed pixel
+data. This module runs in the sandbox, the child process that decodes uploads.
+"""
 
 import re
 from collections.abc import Iterator
 from typing import NamedTuple
 
 JPEG_START = b"\xff\xd8"
-# Matches a marker: 0xFF and a code. It skips escaped bytes in the pixel data, and the restart markers, which begin no
-# segment.
+# Matches the marker that begins a segment. The excluded codes begin no segment: 0x00 escapes a 0xFF in pixel data,
+# 0x01 is reserved, 0xD0 to 0xD7 are restart markers within a scan, and 0xFF is padding.
 SEGMENT = re.compile(rb"\xff([^\x00\x01\xd0-\xd7\xff])")
 SCAN = 0xDA  # marker code for the start of a scan
 END = 0xD9  # marker code for the end of the image
@@ -15,8 +19,9 @@ SEQUENTIAL = (0xC0, 0xC1, 0xC9)  # marker codes for the frame header of a sequen
 PROGRESSIVE = (0xC2, 0xCA)  # the same for a progressive JPEG
 COEFFICIENTS = 64  # DCT coefficients per block
 RESTARTS = 8  # the number of different restart markers
-PREALLOCATED_ZEROS = bytes(64)  # zeros, which end a file that was preallocated but not fully written
-# Two different paddings without markers, for a decoder that reads past the end of the data. See `with_endings`.
+PREALLOCATED_ZEROS = bytes(64)  # a file that ends in these zeros is taken to be preallocated, but not fully written
+# Two different strings of arbitrary bytes. All bytes are below 251, so they contain no marker. `with_endings` appends
+# each to a copy of a file without an end marker. If the two copies decode to different images, pixels are missing.
 FILLERS = tuple(bytes((step * index + start) % 251 for index in range(256)) for step, start in ((37, 5), (101, 203)))
 
 
@@ -30,15 +35,15 @@ class Segment(NamedTuple):
 
 
 def walk_segments(data: bytes) -> Iterator[Segment]:
-    """Yield the segments up to and including the end marker. Cameras append other data after it."""
+    """Yield the segments up to and including the end marker. Data that a camera has appended after that marker is ignored."""
     at = len(JPEG_START)
     while found := SEGMENT.search(data, at):
-        marker = found[1][0]
+        marker = found[1][0]  # the code after 0xFF, as an int
         after = found.end()
         if marker == END:
             yield Segment(END, found.start(), after, b"")
             return
-        at = after + int.from_bytes(data[after : after + 2])
+        at = after + int.from_bytes(data[after : after + 2])  # the length includes its own two bytes
         yield Segment(marker, found.start(), at, data[after + 2 : at])
 
 

@@ -26,7 +26,7 @@ def read_tokenizer(folder: Path | str, **options: Any) -> Any:
         else [file for pattern in VOCABULARY_FILES for file in folder.glob(pattern)]
     )
     for file in (*vocabulary, *(folder / name for name in SETTINGS_FILES)):
-        check_download(file)
+        check_download(file)  # refuses an unfinished download or a git-lfs pointer; a missing file passes
     tokenizer: Any = AutoTokenizer.from_pretrained(folder, **options | {"local_files_only": True, "trust_remote_code": False})
     check_vocabulary(folder, tokenizer)
     return tokenizer
@@ -44,7 +44,7 @@ def _find_missing(folder: Path, tokenizer: Any) -> list[str]:
     """Return the vocabulary files that the tokenizer's class needs, and that are missing or empty. A byte tokenizer needs none."""
     names: dict[str, str] = tokenizer.vocab_files_names
     needed = [names[key] for key in ("vocab_file", "merges_file") if key in names]
-    # `transformers` finds these whatever name the class expects
+    # `transformers` also accepts a SentencePiece model or `tekken.json`, whichever file name the tokenizer's class expects.
     has_other_form = any(folder.glob("*.model")) or (folder / "tekken.json").is_file()
     if has_other_form and all((folder / name).stat().st_size for name in needed if (folder / name).is_file()):
         return []

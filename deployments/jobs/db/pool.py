@@ -6,20 +6,23 @@ from weakref import WeakSet
 
 from sqlalchemy import Engine, event
 
-CONNECTIONS = 15  # per process, when it connects directly
-# SQLAlchemy's pool options. All connections stay open: by default those beyond the fifth are closed, and a busy server would
-# reconnect every few jobs. The most recently used connection is reused first, since it has the statements prepared.
+CONNECTIONS = 15  # per process, when it connects directly to the database
+# SQLAlchemy's pool options for direct connections. All connections stay open. By default, SQLAlchemy keeps only five
+# open, so a busy server would reconnect every few jobs. The most recently used connection is reused first (LIFO),
+# because it already has the prepared statements.
 POOL: dict[str, Any] = {"pool_size": CONNECTIONS, "max_overflow": 0, "pool_use_lifo": True}
 
-# Behind a pooler, a process holds fewer connections, and closes them soon. By default PgBouncer admits 100 clients but has
-# only 20 server connections, and in session mode each client occupies one until it disconnects. A client cannot find out the mode.
+# A pooler is a proxy in front of PostgreSQL, such as PgBouncer. By default, PgBouncer admits 100 clients but has only
+# 20 connections to the database. In its session mode, a client occupies one of the 20 until it disconnects. A client
+# cannot find out whether that mode is on. So behind any pooler, a process opens fewer connections and closes them soon.
 POOLER_CONNECTIONS = 8
 HOLD_SECONDS = 0.5  # behind a pooler, an idle connection is closed after this time
 POOL_BEHIND_POOLER: dict[str, Any] = {
     "pool_size": POOLER_CONNECTIONS,
     "pool_use_lifo": True,
     "pool_recycle": HOLD_SECONDS,
-    # No limit here: the pool miscounts after `close_idle_connections` has emptied it, so `Database` enforces the limit instead.
+    # -1 turns off the pool's own limit, because the pool miscounts after `close_idle_connections` has emptied it.
+    # The class `Database` enforces the limit instead, and reads it from the option "connections" below.
     "max_overflow": -1,
     "execution_options": {"connections": POOLER_CONNECTIONS},
 }
@@ -28,12 +31,12 @@ POOL_BEHIND_POOLER: dict[str, Any] = {
 def close_idle_connections(engine: Engine) -> None:
     """From now on, close the engine's connections within HOLD_SECONDS of their last use."""
     open_connections = WeakSet[object]()
-    scheduled = threading.Lock()
+    scheduled = threading.Lock()  # held while a timer is pending, so that there is only one timer
 
     def close() -> None:
         engine.pool.dispose()
         scheduled.release()
-        if open_connections:  # they are in use, or on their way back to the pool
+        if open_connections:  # `dispose` closes only idle connections; these are in use, or on their way back to the pool
             schedule()
 
     def schedule() -> None:

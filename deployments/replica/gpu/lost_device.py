@@ -6,8 +6,9 @@ import torch
 
 from aiprod_components.devices.out_of_memory import is_out_of_memory
 
-# Matches the messages of fatal GPU errors. Only PyTorch's own calls raise AcceleratorError for them.
-# If another library is the first to meet a kernel's error, it raises a plain RuntimeError, which only its text identifies.
+# Matches the messages of fatal GPU errors. PyTorch raises AcceleratorError when one of its own calls detects such an
+# error. But if another library, such as cuBLAS, detects it first, the result is a plain RuntimeError. Then only the
+# message shows that the error is fatal.
 FATAL_MESSAGE = re.compile(
     r"_STATUS_EXECUTION_FAILED"
     r"|(CUDA|HIP)\b.*(illegal memory access|illegal instruction|misaligned address|launch failure|device-side assert|uncorrectable)"
@@ -21,6 +22,9 @@ def is_device_lost(error: BaseException | None) -> bool:
 
 
 def describe_device_loss(error: BaseException | None) -> str:
-    """Return the end of a sentence that begins with "stage NAME". It quotes only the error's first line; the rest is debugging hints."""
+    """Return a text such as "has lost its device (CUDA error: ...)". The replica puts "stage NAME" in front of it.
+
+    Only the first line of the error is quoted, because the other lines are debugging hints.
+    """
     first_line = str(error).strip().partition("\n")[0]
     return f"has lost its device ({first_line[:200]})"

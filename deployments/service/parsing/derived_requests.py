@@ -39,15 +39,15 @@ from deployments.storage.artifacts import file_key
 from deployments.storage.stores import Storage
 
 REFERENCE = "reference_video"  # the request field for the video that an edit changes
-# The fields that an edit inherits from its source video. A field is not inherited if the body sets it, or sets any of the
-# related fields that are listed for it.
+# An edit inherits these three fields from its source video. Each maps to the fields that prevent this: for example,
+# `size` is not inherited if the body sets `width`. A value that the body gives for the field itself always wins.
 INHERITED = {"size": ("width", "height", *SHAPE_FIELDS), "num_frames": ("seconds", "fps", "model"), "fps": ()}
 
 RequestWithWarnings = tuple[VideoRequest, list[str]]  # a new request, and warnings for its client
 
 
 class FinishFields(JobFields):
-    """The body of a request to finish a draft. It may be left out."""
+    """The body of a request to finish a draft. The body is optional."""
 
 
 class RemixFields(JobFields):
@@ -67,9 +67,9 @@ class ExtensionFields(RemixFields):
 def split_source(body: Body) -> tuple[str | None, Body]:
     """Take the field `video`, the source of an edit or extension, out of a body. Return the source's id and the rest of the body.
 
-    If `video` is a file or a URL instead of an id, the id is None, and the video moves to the field `reference_video`.
+    If `video` is a file or a URL instead of an id, the returned id is None, and the video moves to the field `reference_video`.
     """
-    body = translate(body)
+    body = translate(body)  # converts the fields of other APIs, such as SGLang's, to ours
     fields = dict(body.fields)
     files = dict(body.files)
     video = unwrap_medium(fields.pop("video", None), "video_url")

@@ -1,4 +1,7 @@
-"""Read the media that a request body names by `file_id`, and put them into the body."""
+"""Put the contents of previously uploaded files into a request body that names them by `file_id`.
+
+For example, `"input_reference": {"file_id": ...}` becomes `"input_reference": {"image_url": "data:..."}`.
+"""
 
 import base64
 from collections.abc import Mapping
@@ -17,7 +20,11 @@ FILE_ID = "file_id"
 
 
 async def read_stored_media(body: Body, storage: Storage, *, tenant: str, charge: ChargeBytes) -> Body:
-    """Return the body with contents in place of the ids of the tenant's files. Raises InvalidRequestError or NotFoundError."""
+    """Return the body with each `file_id` replaced by the content of that file, which must belong to `tenant`.
+
+    `charge` counts the files' bytes against the server's memory budget for uploads.
+    Raises InvalidRequestError or NotFoundError.
+    """
     if not any(map(_names_file, media_by_path(body.fields).values())):
         return body
     return await in_store_thread(_StoredMedia(storage, tenant, charge).put_into, body)
@@ -28,7 +35,7 @@ def _names_file(medium: Any) -> bool:
 
 
 class _StoredMedia:
-    """Reads the stored files that one body names. Their total size has the same limit as a body."""
+    """Reads the stored files that one body names. Together they may be only as large as a request body may be."""
 
     def __init__(self, storage: Storage, tenant: str, charge: ChargeBytes) -> None:
         self._storage = storage
@@ -38,13 +45,16 @@ class _StoredMedia:
 
     def put_into(self, body: Body) -> Body:
         """Return the body with the files' contents: images as data URLs in their fields, videos and audio as attached files."""
-        large = large_media(body.fields, key=FILE_ID)  # the file ids of videos and audio, by field
+        # The file ids of videos and audio, by path. A path is a field's name, or NAME.INDEX for an item of a list.
+        large = large_media(body.fields, key=FILE_ID)
         fields = body.fields
+        # All other media become data URLs. URL_KEYS gives each field's key for a URL, such as "image_url".
+        # LIST_URL_KEYS does the same for the fields that are lists.
         media = {name: self._with_url(fields[name], key, at=name) for name, key in URL_KEYS.items() if name in fields and name not in large}
         for name, key in LIST_URL_KEYS.items():
             if isinstance(listed := fields.get(name), list):
-                placed = {f"{name}.{index}": each for index, each in enumerate(listed)}
-                media[name] = [each if at in large else self._with_url(each, key, at=at) for at, each in placed.items()]
+                by_path = {f"{name}.{index}": each for index, each in enumerate(listed)}
+                media[name] = [each if path in large else self._with_url(each, key, at=path) for path, each in by_path.items()]
         files = {name: self._read(file_id, field=f"{name}.{FILE_ID}", max_bytes=MAX_MULTIPART_BYTES) for name, file_id in large.items()}
         return with_large_files(replace(body, fields={**fields, **media}), files)
 
