@@ -25,21 +25,22 @@ MAX_POLL_SECONDS = 60.0
 
 log = logging.getLogger("aiprod_client")
 
-# Which events the caller needs: all of them with preview images, each change of state, or only the end.
-# Asking for less saves the server work.
+# Which events the caller needs. "changes" is each change of the job's state, "previews" adds preview images, and
+# "end" is only the final state. The server has less work if the caller needs fewer events.
 Detail = Literal["previews", "changes", "end"]
 
 
 async def follow(
     connection: Connection, video: str | VideoJob, *, wanted: Detail, deadline: Deadline = NO_DEADLINE, patience: float = 0.0
 ) -> AsyncGenerator[Event, None]:
-    """Yield every change of a job once; the last one has a final status.
+    """Yield each change of a job once. The last event has the job's final status.
 
-    If the server goes down after it has responded once, wait up to `patience` seconds for it to return, since jobs survive a restart.
+    Jobs survive a restart of the server. So if the server responds once and then goes down, this function waits up to
+    `patience` seconds for it to return. With a `patience` of 0, it does not wait.
     Raises VideoTimeoutError, or AiprodClientError if the server refuses or does not respond.
     """
-    last: VideoJob | None = None
-    down_since: float | None = None  # when the server stopped responding, by `time.monotonic()`
+    last: VideoJob | None = None  # the job's state that was yielded last
+    down_since: float | None = None  # when the wait for the server began, by `time.monotonic()`; None if not waiting
     while last is None or not last.is_final:
         try:
             async with aclosing(_follow_until_outage(connection, video, wanted=wanted, deadline=deadline)) as events:

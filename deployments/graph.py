@@ -1,4 +1,4 @@
-"""Build the Ray Serve applications. `serve_config.yaml` names these three builders, and scales each deployment separately.
+"""Build the Ray Serve applications. `serve_config.yaml` names the three builder functions, and scales each deployment separately.
 
 - `family` builds the application of one model family, with a deployment for each stage: text_encoder, vae_encoder,
   denoiser, upsampler, refiner, vae_decoder, reward and optical_flow. A family with a language model adds
@@ -9,7 +9,8 @@
 
 This graph does not say which stage feeds which: each request's plan does.
 
-Serve runs each builder in a separate process before it starts any replica. So a builder imports only its own deployments.
+Serve runs each builder in a separate process before it starts any replica. To keep that process quick to start, each
+builder imports its deployment classes inside the function.
 """
 
 import os
@@ -28,13 +29,14 @@ def family(args: FamilyArgs) -> serve.Application:
     from deployments.family_root import FamilyRoot
     from deployments.replica.deployed import DeployedStage
 
-    _refuse_open_cluster()
-    made = call_with_retries(args.make)  # the Family that the args describe
+    _refuse_open_cluster()  # "open": nobody has set RAY_AUTH_MODE, so anyone could connect to Ray
+    model_family = call_with_retries(args.make)  # `make` builds the Family that the args describe
     args = args.pinned()  # fix each Hugging Face name to a commit, so that all replicas load the same weights
-    own = args.own_stages(made)
-    others = [stage for stage in stages_of(made) if stage not in own]
-    stages = {stage: serve.deployment(name=stage, **DEFAULTS[stage])(DeployedStage).bind(args, stage) for stage in own}
-    return serve.deployment(name=FAMILY, **DEFAULTS[FAMILY])(FamilyRoot).bind(args.name, others, **stages)
+    own_stages = args.own_stages(model_family)
+    shared_stages = [stage for stage in stages_of(model_family) if stage not in own_stages]
+    stages = {stage: serve.deployment(name=stage, **DEFAULTS[stage])(DeployedStage).bind(args, stage) for stage in own_stages}
+    # Serve needs one root deployment in each application. FamilyRoot is that root, and holds the handles of the stages.
+    return serve.deployment(name=FAMILY, **DEFAULTS[FAMILY])(FamilyRoot).bind(args.name, shared_stages, **stages)
 
 
 def shared(args: SharedArgs) -> serve.Application:

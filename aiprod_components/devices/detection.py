@@ -12,7 +12,7 @@ from torch.nn.attention import SDPBackend, sdpa_kernel
 
 from aiprod_components.errors import ConfigError, UnsupportedOptionError
 
-# The environment variables that configure torch's GPU memory allocator. torch reads only one of them.
+# Alternative names of the environment variable that configures torch's GPU memory allocator. If several are set, only one counts.
 ALLOCATOR_VARIABLES = ("PYTORCH_ALLOC_CONF", "PYTORCH_CUDA_ALLOC_CONF", "PYTORCH_HIP_ALLOC_CONF")
 CPU = torch.device("cpu")
 DEVICE_VARIABLE = "AIPROD_DEVICE"  # environment variable that overrides the device type, such as "cpu"
@@ -39,13 +39,14 @@ def usable_gpu() -> torch.device:
     """Return the GPU, after a test computation on it. Raises ConfigError naming the driver or the torch build that is needed."""
     device = chosen_device() or torch.accelerator.current_accelerator()
     if device is None:
-        kind = "MPS; use a Python for arm64" if sys.platform == "darwin" else f"CUDA; install its build for CUDA ({TORCH_BUILDS_URL})"
-        raise ConfigError(f"torch {torch.__version__} is built without {kind}")
+        missing = "MPS; use a Python for arm64" if sys.platform == "darwin" else f"CUDA; install its build for CUDA ({TORCH_BUILDS_URL})"
+        raise ConfigError(f"torch {torch.__version__} is built without {missing}")
     try:
         # Counting the GPUs is not enough: this build of torch may have no kernels for them.
         torch.ones(1, device=device).add(1).item()
     except (RuntimeError, torch.cuda.DeferredCudaCallError) as error:
-        reason = str(error).strip().partition("\n")[0].partition(". ")[0]
+        first_line = str(error).strip().partition("\n")[0]
+        reason = first_line.partition(". ")[0]  # only the first sentence
         raise ConfigError(f"torch {torch.__version__} cannot compute on {device.type} ({reason}); {_way_out(device)}") from error
     return device
 

@@ -1,11 +1,15 @@
 """Capture each transformer block as a CUDA graph, and replay it on later calls with the same shapes.
 
-A block's first call with new shapes runs eagerly, and the captured graph is checked against its result. Each block has its own graphs, so
-skipped passes and the block cache work as they do without graphs.
+A block's first call with new shapes runs eagerly, and the captured graph is checked against that call's result.
+Each block has its own graphs. So optimizations that skip blocks or whole passes, such as MagCache, still work.
 
-A graph replays kernels on fixed addresses, and none of the Python around them. So whatever a block reads besides its arguments and weights
-must be declared with `outside_graphs`, `depend_on` or `eagerly`. Communication between ranks stays outside the graphs, so each rank
-captures, replays or falls back by itself.
+A replay launches the same kernels on the same addresses, and runs none of the block's Python code. So a block may depend
+only on its arguments and weights. There are three ways to handle anything else:
+- `outside_graphs` marks a function that must really run in every call. The block's graph is split around it.
+- `depend_on` declares a setting that blocks read. Each value of the setting gets its own graphs.
+- `eagerly` turns graphs off for a block or a network.
+
+Communication between ranks stays outside the graphs. So each rank can capture, replay or run eagerly, independently of the others.
 """
 
 import logging
@@ -32,12 +36,13 @@ R = TypeVar("R")
 Arguments = tuple[tuple[Any, ...], dict[str, Any]]  # positional and keyword arguments
 Replay = Callable[[], None]  # replays a captured graph
 
-MAX_SHAPES = 16  # a network keeps graphs for at most this many shapes of block arguments
-# When a new shape is added, at most this many idle shapes are kept. Each holds buffers, and with MiniMax-H3 every new
-# prompt length adds two shapes.
+# Below, a "shape" stands for the shapes of all arguments of a block. Each shape needs its own graphs and buffers.
+MAX_SHAPES = 16  # a network keeps graphs for at most this many shapes; further shapes run eagerly
+# When a new shape appears, idle shapes are evicted to free their buffers. This many of the most recently used shapes are
+# spared. Shapes can pile up quickly: with the model MiniMax-H3, every new prompt length adds two.
 MAX_IDLE_SHAPES = 4
-# A shape counts as idle, and can be evicted, once it has been unused for this long. Otherwise, requests that take
-# turns would evict each other's graphs and capture them again in every pass.
+# A shape counts as idle once it has been unused for this long. Without this delay, requests that take turns would
+# evict each other's graphs and capture them again in every pass.
 IDLE_SECONDS = 60.0
 PAUSE_SECONDS = 300.0  # graphs stay off for this long after running out of memory
 
@@ -58,7 +63,8 @@ class CudaPool:
         self._device = device
         self._handle = torch.cuda.graph_pool_handle()
         self._stream = torch.cuda.Stream(device)
-        self._first: torch.cuda.CUDAGraph | None = None  # held because a pool is freed with its last graph
+        # torch frees a memory pool once none of its graphs is left. Holding the first graph keeps the pool alive.
+        self._first: torch.cuda.CUDAGraph | None = None
 
     @contextmanager
     def capturing(self) -> Iterator[Replay]:

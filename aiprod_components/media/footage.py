@@ -1,6 +1,7 @@
 """Validate uploaded videos ("footage"), and read them at a given frame count, size and frame rate.
 
-The sandbox reads the bytes (`video_probe`, `frame_picker`); this process sees only numbers and pixels.
+An upload may attack the decoder. So a child process without rights, the sandbox, decodes it with `readers/video_probe.py`
+and `readers/frame_picker.py`. This process sends tasks to the sandbox, and gets back only numbers and pixels.
 """
 
 from collections.abc import Callable, Iterator
@@ -18,12 +19,16 @@ from aiprod_components.values import Footage, FootageShape, VideoShape, exact_ra
 
 DEFAULT_FIELD = "reference_video"  # the request field that errors name when the caller gives none
 UNREADABLE_HINT = "make it smaller or shorter, or save it again as mp4"  # the hint in errors about a file that cannot be read
-# The sandbox gets the time limits of `READ_LIMITS` once for every this many pixels, which is several times what it needs.
+# The time limits in `READ_LIMITS` cover this many pixels, with several times the time that decoding needs.
+# A larger video gets a multiple of those limits: 12e9 pixels get three times as long.
 PIXELS_PER_TIME_LIMIT = 5e9
 
 
 def check_footage(data: bytes, *, field: str) -> Footage:
-    """Check an uploaded video: read all packets, decode the first frame. Raises InvalidMediaError naming the field and the way out."""
+    """Check an uploaded video by reading all its packets and decoding its first frame.
+
+    Raises InvalidMediaError, which names the request's `field` and says how to fix the file.
+    """
     task = footage_task(data, field=field)
     with read_in_sandbox([task], limits=CHECK_LIMITS) as answers:
         return footage_from_answer(task, answers)
@@ -31,7 +36,7 @@ def check_footage(data: bytes, *, field: str) -> Footage:
 
 def footage_task(data: bytes, *, field: str) -> Task:
     """Return the sandbox task that checks an uploaded video."""
-    return Task("check_footage", field, data, UNREADABLE_HINT, {})
+    return Task("check_footage", field, data, UNREADABLE_HINT, {})  # this kind of task takes no further arguments
 
 
 def footage_from_answer(task: Task, answers: Answers) -> Footage:
@@ -45,7 +50,7 @@ def footage_from_answer(task: Task, answers: Answers) -> Footage:
             "sound_seconds": float(audio_seconds),
             "sound_tracks": int(tracks),
             "sound_channels": int(channels),
-            "crowded_frames": int(crowded),
+            "crowded_frames": int(crowded),  # the number of frames that follow another too closely to be shown at `rate`
         }:
             if min(width, height) > 0 and isfinite(seconds) and isfinite(rate) and isfinite(audio_seconds):
                 return Footage(task.data, FootageShape(width, height, seconds, rate, audio_seconds, tracks, channels, crowded))
@@ -55,8 +60,9 @@ def footage_from_answer(task: Task, answers: Answers) -> Footage:
 
 
 def probe_footage(footage: Footage) -> FootageShape:
-    """Return the footage's size, duration and rate, measured from its packets, not its header. Unchecked footage is
-    checked first.
+    """Return the footage's size, duration and frame rate, as measured from its packets rather than its header.
+
+    Footage that has not been checked yet is checked first.
     """
     return footage.shape or cast(FootageShape, check_footage(footage.data, field=DEFAULT_FIELD).shape)
 

@@ -13,8 +13,8 @@ from aiprod_components.errors import CheckpointError
 from aiprod_components.files.digests import check_as_hashed
 from aiprod_components.models.pretrained import load_pretrained
 
-JOINTS = 17  # COCO's keypoints
-MIN_SCORE = 0.3  # min score at which a joint counts as found
+JOINTS = 17  # the number of keypoints in the COCO dataset's skeleton
+MIN_SCORE = 0.3  # min confidence at which a joint counts as found
 
 
 class PoseModel:
@@ -32,24 +32,26 @@ class PoseModel:
         """
         found = list[Tensor]()
         device = self._network.device
-        boxes = [[[0, 0, frames.shape[3], frames.shape[2]]]]  # the person's bounding box is the whole frame
-        coco = torch.zeros(1, dtype=torch.long, device=device)  # selects the expert for COCO in ViTPose++
+        # The processor takes a list of boxes (x, y, width, height) for each image. The person's box is the whole frame.
+        boxes = [[[0, 0, frames.shape[3], frames.shape[2]]]]
+        # ViTPose++ has an expert for each dataset that it was trained on. Index 0 selects COCO's expert.
+        coco = torch.zeros(1, dtype=torch.long, device=device)
         for frame in frames[0]:
             watch()
             inputs = self._processor(images=[frame.numpy()], boxes=boxes, return_tensors="pt").to(device, self._network.dtype)
             answer = self._network(**inputs, dataset_index=coco)
             answer.heatmaps = answer.heatmaps.float()
-            ((person,),) = self._processor.post_process_pose_estimation(answer, boxes=boxes)
+            ((person,),) = self._processor.post_process_pose_estimation(answer, boxes=boxes)  # one image with one box
             found.append(person["keypoints"].where(person["scores"][:, None] >= MIN_SCORE, torch.nan))
         return torch.stack(found)
 
 
 @lru_cache(maxsize=1)
 def load_pose_model(folder: Path, device: torch.device) -> PoseModel:
-    """Load model and image processor from local files. Raises CheckpointError naming the folder and the way out."""
+    """Load the model and its image processor from a local folder. Raises CheckpointError if the folder is unusable."""
     from transformers import AutoImageProcessor, VitPoseForPoseEstimation
 
-    check_as_hashed(folder)
+    check_as_hashed(folder)  # refuse files that have changed since the server started and hashed them
     processor, network = load_pretrained(
         folder,
         reader=partial(AutoImageProcessor.from_pretrained, backend="pil"),

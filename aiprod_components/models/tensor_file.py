@@ -1,10 +1,12 @@
 """Read a safetensors file without memory-mapping it. torch is imported only to read tensors, since planning reads just headers.
 
-`safetensors.safe_open` is not used, even with `backend="pread"`. It maps the file to parse the header, and if the file is
-then truncated, the process dies of SIGBUS. It is also no faster, keeps freed tensors on the heap, and fills RAM for the holes
-of a sparse file.
+`safetensors.safe_open` is not used, even with `backend="pread"`, for these reasons:
+- It maps the file to parse the header. If the file is then truncated, the process dies of SIGBUS.
+- The memory of freed tensors stays on the process's heap.
+- It allocates RAM even for the holes (unwritten regions) of a sparse file.
+- It is no faster.
 
-Reading also detects the gaps of zeros that an unfinished download leaves in a file of full size.
+An unfinished download can leave a file that has its full size, but still has gaps filled with zeros. Reading detects such gaps.
 """
 
 import errno
@@ -30,9 +32,13 @@ if TYPE_CHECKING:
     import torch
 
 LONGEST_HEADER = 100_000_000  # max header size in bytes, as in safetensors
-MIN_MAPPED_BYTES = 1 << 20  # tensors from this size in bytes get their own pages, which return to the system when they are freed
-PROBE_BYTES = 64  # bytes that are tested at each end of a tensor to find a gap; so many zeros do not occur in trained weights by chance
-ROW_END_BYTES = 8  # bytes that are tested at the end of a matrix's row, enough to hold its last value
+# A tensor of at least this size is read into anonymous memory from `mmap`, which returns to the system once it is freed.
+MIN_MAPPED_BYTES = 1 << 20
+# To find a gap, this many bytes at each end of a tensor are tested for zeros. Trained weights never have so many by chance.
+PROBE_BYTES = 64
+# A matrix may pad its rows with zeros, which are no gap. To recognize padding, this many bytes at the end of a row are
+# tested. They hold at least the row's last value.
+ROW_END_BYTES = 8
 
 
 class Dtype(NamedTuple):

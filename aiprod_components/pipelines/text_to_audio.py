@@ -21,8 +21,8 @@ class TextToAudio(GuidedRequest, WithLoras, frozen=True):
     """Text to audio only, in one stage. The guidance fields apply to the audio."""
 
     needs_audio: ClassVar[bool] = True
-    refines: ClassVar[bool] = False
-    has_images: ClassVar[bool] = False
+    refines: ClassVar[bool] = False  # there is no stage 2
+    has_images: ClassVar[bool] = False  # the result is an audio file
     pipeline: Literal["text_to_audio"] = "text_to_audio"
     prompt: Prompt = Field(description="What to hear, in any language.")
     num_frames: int = Field(description="Length in frames, at `frame_rate`. Any number is allowed.")
@@ -31,19 +31,23 @@ class TextToAudio(GuidedRequest, WithLoras, frozen=True):
 
     @classmethod
     def derived_defaults(cls, given: Mapping[str, Any], family: Family) -> dict[str, Any]:
-        """Default to the family's audio guidance."""
-        audio = family.sampling.audio_guidance
-        return {"guidance_scale": audio.scale, "guidance_rescale": audio.rescale, "skip_guidance": SkipGuidance.of(audio)}
+        """Return the defaults of the guidance fields. They are the family's settings for audio, not for video."""
+        guidance = family.sampling.audio_guidance
+        return {"guidance_scale": guidance.scale, "guidance_rescale": guidance.rescale, "skip_guidance": SkipGuidance.of(guidance)}
 
     @property
     def video(self) -> VideoShape:
-        """A video shape without pixels, which only carries the audio's length."""
+        """A video shape with a height and width of 0. It only carries the audio's length."""
         return VideoShape(self.num_frames, 0, 0, self.frame_rate)
 
     def lengths(self, family: Family) -> range:
-        """Return the valid frame counts: from the duration of one audio latent to that of one chunk of a long video."""
-        longest = min(family.limits.max_seconds, family.chaining.seconds)
-        maximum = min(family.limits.max_frames, int(longest * self.frame_rate + 1e-6))
+        """Return the valid values of `num_frames`.
+
+        The audio must last at least one audio latent; `audio_rate` is the number of these latents per second.
+        It may last at most `chaining.seconds`, which is the longest chunk that the model generates at once.
+        """
+        max_seconds = min(family.limits.max_seconds, family.chaining.seconds)
+        maximum = min(family.limits.max_frames, int(max_seconds * self.frame_rate + 1e-6))  # 1e-6 absorbs rounding errors
         return range(math.ceil(self.frame_rate / family.grid.audio_rate), maximum + 1)
 
     def check_shape(self, family: Family) -> None:

@@ -1,4 +1,4 @@
-"""Load a claimed job's request, and have its pipeline plan it for the weights that its model family has now."""
+"""Load the request of a job that a dispatcher has claimed, and turn the request into a plan."""
 
 from collections.abc import Mapping
 
@@ -20,14 +20,16 @@ def plan_job(
 ) -> JobResults:
     """Plan a claimed job, and compute the cache keys of its steps. The returned object holds the plan and these keys.
 
-    `count` is called with sizes in bytes as the job's uploads are loaded, to limit their memory.
+    `weights` has the current fingerprints of the model's weights, which go into the cache keys.
+    `count` is called with a number of bytes as the job's uploads are loaded, so that the caller can limit their memory.
     Raises InvalidRequestError if the job's family can no longer serve the request.
     """
     family = families[job.family]
     request = load_job_request(job, family=family, storage=storage, charge=count)
     plan = plan_video(request, family=family, families=families)
-    # Add the steps that encode a stream's parts, and the moderator's checks.
-    plan = add_moderation_steps(with_stream_parts(plan) if job.is_streamed else plan, request, args=args)
-    # If the job extends an earlier video: the steps that yield the frames and audio of that video.
-    seen = source_chunks(plan, request, family) if job.extended_from else ()
-    return JobResults(job, plan, weights, args=args, storage=storage, source_chunks=seen)
+    # A streamed video is delivered in parts while it is being made. It needs extra steps that encode those parts.
+    unmoderated_plan = with_stream_parts(plan) if job.is_streamed else plan
+    plan = add_moderation_steps(unmoderated_plan, request, args=args)
+    # A job may extend an earlier video. Its plan then includes the steps that produce that video's frames and audio.
+    earlier_video_steps = source_chunks(plan, request, family) if job.extended_from else ()
+    return JobResults(job, plan, weights, args=args, storage=storage, source_chunks=earlier_video_steps)

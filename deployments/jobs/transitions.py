@@ -1,11 +1,12 @@
-"""Change a job's status, each time with one UPDATE that only works while the dispatcher's claim holds.
+"""Build and run the SQL UPDATEs that change a job's status. Each change is a single UPDATE.
 
-A claim makes a job `in_progress`. The job then completes, fails or is cancelled. It goes back to the queue instead if
-its dispatcher releases or retries it, or if its lease expires. An operator may requeue a failed or cancelled job too
-(`retries.py`).
+A dispatcher claims a queued job, which makes the job `in_progress`. The job then completes, fails or is cancelled.
+It goes back to the queue instead if its dispatcher releases or retries it, or if the dispatcher fails to renew its lease.
+An operator may requeue a failed or cancelled job too (`retries.py`).
+`store.py` has a method for each of these changes, and `claims.py` chooses the job to claim.
 
-`store.py` has a method for each of these changes, and `claims.py` chooses the job to claim. If a row has another attempt,
-owner or status than the claim, the UPDATE matches nothing, and so the dispatcher learns that it has lost the job.
+A `Claim` names the job, the attempt, and the owner, which is the dispatcher. A dispatcher's UPDATE matches the job's row
+only while the row agrees with the claim and is in progress. If nothing matches, the dispatcher knows that it has lost the job.
 """
 
 from dataclasses import fields
@@ -20,12 +21,14 @@ from deployments.jobs.outbox import add_webhook_events
 from deployments.jobs.records import IN_PROGRESS, QUEUED, Claim, Job
 from deployments.jobs.tables import jobs
 
-COLUMNS = {"receipts": "stages", "workers_lost": "lost"}  # the job's fields whose columns have other names
+COLUMNS = {"receipts": "stages", "workers_lost": "lost"}  # maps a field of `Job` to its column, where the names differ
 # The columns to select for a Job, in the order of its fields.
 JOB_COLUMNS = [jobs.c[COLUMNS.get(field.name, field.name)].label(field.name) for field in fields(Job)]
-# The values for a job that goes back to the queue. It keeps the receipts of its finished steps, which need not run again.
+# The values for a job that goes back to the queue. `begun` says whether a stage has started in the current attempt.
+# The job keeps the receipts of its finished steps, because those steps need not run again.
 REQUEUED_VALUES: dict[str, Any] = {"status": QUEUED, "owner": None, "lease_until": None, "begun": False, "progress": {}}
-# The condition that a claim still holds. Its parameters come from `claim_parameters`.
+# The condition that a claim still holds. Its parameters come from `claim_parameters`. They are not named like their
+# columns, because SQLAlchemy reserves those names for the values that an UPDATE sets.
 CLAIM_HOLDS = and_(
     jobs.c.id == bindparam("job"),
     jobs.c.attempt == bindparam("of_attempt"),
@@ -40,7 +43,7 @@ def claim_parameters(claim: Claim) -> dict[str, Any]:
 
 
 def build_update(where: ColumnElement[bool], values: dict[str, Any]) -> ReturningUpdate[Any]:
-    """Build an UPDATE that sets `values` and raises the job's version, by which watching clients notice the change.
+    """Build an UPDATE that sets `values` and increments the job's version. Watching clients notice a change by that version.
 
     When the statement runs, any parameter that is named like a column sets that column too.
     Building a statement takes several times as long as running it, so callers build the frequent ones at import.

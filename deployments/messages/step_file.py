@@ -1,6 +1,7 @@
 """Serialize a step's result for the artifact store, where the job's next attempt and other requests can reuse it.
 
-The format is safetensors: the tensors in their memory layout, with the enclosing value described in the header. Nothing is unpickled.
+A result is usually a dataclass with tensors, such as `Latents`. The file format is safetensors, so nothing is unpickled.
+The tensors keep their memory layout. The header holds the name of the result's class, and its other fields.
 Files are not fsynced, so a power cut may leave one with the right length and wrong bytes. A checksum detects that.
 """
 
@@ -18,7 +19,7 @@ from aiprod_components.errors import MissingArtifactError
 from aiprod_components.tensors import AudioLatents, Latents, OpticalFlow, PromptEmbeds, TensorTree, Waveform
 from deployments.messages.envelope import Sealed, TensorBytes
 
-# The types of result that can be stored. A video is published instead.
+# The classes of result that can be stored, by name. A finished video is not among them: it is stored as a media file.
 KINDS: dict[str, type] = {kind.__name__: kind for kind in (PromptEmbeds, Latents, AudioLatents, Waveform, OpticalFlow, TensorTree, str)}
 # The supported dtypes, with their names in safetensors.
 DTYPES: dict[str, torch.dtype] = {
@@ -37,12 +38,13 @@ DTYPE_NAMES = {dtype: name for name, dtype in DTYPES.items()}  # the reverse of 
 def to_bytes(sealed: Sealed) -> memoryview:
     """Serialize the result in the envelope `sealed`.
 
-    Each tensor is copied only once, and without the GIL, so as not to slow its transfer to the next stage.
+    Each tensor is copied only once, and without the GIL. The result travels to the next stage meanwhile, and must not be slowed.
     Raises KeyError for a type of value that cannot be stored.
     """
-    kind = KINDS[sealed.kind.__name__].__name__
+    kind = KINDS[sealed.kind.__name__].__name__  # the lookup raises the KeyError for an unsupported class
     tensors = {name: part for name, part in sealed.parts.items() if isinstance(part, TensorBytes)}
-    # What safetensors cannot express: the value's class, each tensor's order of dimensions and true shape, and the other fields.
+    # Describe what safetensors cannot express. "orders" has each tensor's dimensions, from the largest stride to the
+    # smallest. "shapes" has the original shapes, and "values" has the fields that are not tensors.
     description = json.dumps(
         {
             "kind": kind,
@@ -52,18 +54,18 @@ def to_bytes(sealed: Sealed) -> memoryview:
         }
     )
     # Where each tensor's bytes begin, followed by where the last one ends.
-    ends = list(accumulate((part.nbytes for part in tensors.values()), initial=0))
+    offsets = list(accumulate((part.nbytes for part in tensors.values()), initial=0))
     entries: dict[str, Any] = {"__metadata__": {"aiprod": description, "crc32": _checksum(description, tensors.values())}}
-    for (name, part), begin, end in zip(tensors.items(), ends, ends[1:], strict=False):
-        dense = [part.shape[dim] for dim in part.order]
-        entries[name] = {"dtype": DTYPE_NAMES[part.dtype], "shape": dense, "data_offsets": [begin, end]}
+    for (name, part), begin, end in zip(tensors.items(), offsets, offsets[1:], strict=False):
+        shape_in_memory = [part.shape[dim] for dim in part.order]
+        entries[name] = {"dtype": DTYPE_NAMES[part.dtype], "shape": shape_in_memory, "data_offsets": [begin, end]}
     # The file is the header's length in 8 bytes, the header padded to a multiple of 8 bytes, and then the tensors' bytes.
     header = json.dumps(entries).encode()
     header += b" " * (-len(header) % 8)
     data_start = 8 + len(header)
-    file_bytes = np.empty(data_start + ends[-1], dtype=np.uint8)
+    file_bytes = np.empty(data_start + offsets[-1], dtype=np.uint8)
     file_bytes[:data_start] = np.frombuffer(len(header).to_bytes(8, "little") + header, dtype=np.uint8)
-    for part, begin in zip(tensors.values(), ends, strict=False):
+    for part, begin in zip(tensors.values(), offsets, strict=False):
         part.write_to(file_bytes[data_start + begin :][: part.nbytes])
     return file_bytes.data
 

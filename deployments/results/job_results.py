@@ -1,4 +1,8 @@
-"""Register a job as the owner of its plan's results, find those that are already cached, and warn about needed ones that are gone."""
+"""Connect a job to the result cache: find the steps that are already cached, and register the job as an owner of its results.
+
+A cached result is deleted with its last owner. Some jobs continue earlier results, for example to finish a draft.
+If those results are gone, the job gets a warning.
+"""
 
 from collections.abc import Collection, Mapping, Sequence
 
@@ -15,7 +19,7 @@ from deployments.results.seen import needs_sampling
 from deployments.storage.artifacts import part_key, step_key
 from deployments.storage.stores import Storage
 
-SHARED = "shared"  # the scope of results that every tenant may use
+SHARED = "shared"  # a cache key's scope says who may reuse the result; this scope allows every tenant
 # Warnings for the client, when stored results that a job should continue from are gone or out of date.
 DRAFT_CHANGED_WARNING = (
     "this video does not go on from draft {}, and may look different: the model, a LoRA or the server has changed since, or the draft's "
@@ -35,7 +39,8 @@ class JobResults:
     """Finds and registers the cached results for one attempt at a job.
 
     `keys` has the cache key of each step, by the step's name. `job` is the job's row as it was last read.
-    If the job extends a video, `source_chunks` names the steps whose frames the client already has from that video.
+    `weights` has the fingerprints of the model's weights, which go into the keys.
+    If the job extends an earlier video, `source_chunks` names the steps that produce that video's frames and audio.
     """
 
     def __init__(
@@ -48,12 +53,12 @@ class JobResults:
         self._storage = storage
         self._index = ResultIndex(storage.database)
         self._source_chunks = source_chunks
-        # A draft keeps the results of these steps, which are needed to finish it later.
+        # If the job is a draft, the results of these steps are kept, so that a later job can finish the video.
         self._needed_to_finish = {step.name for step in steps_shared_with_video(plan)} if job.is_draft else set[str]()
         # A streamed video is stored in numbered parts. Their storage keys depend on the job and not on the attempt, so that a
-        # client can resume at the same byte after a crash.
-        numbers = {step.name: step.call.number for step in plan.steps if isinstance(step.call, EncodePart)}
-        self._parts = {name: part_key(job.id, number, is_checked=args.checks_frames) for name, number in numbers.items()}
+        # client can resume at the same byte after a crash. Parts that the moderator checks are in a separate folder.
+        part_numbers = {step.name: step.call.number for step in plan.steps if isinstance(step.call, EncodePart)}
+        self._parts = {name: part_key(job.id, number, is_checked=args.checks_frames) for name, number in part_numbers.items()}
         self.part_count = len(self._parts)
         self.keys = self._compute_cache_keys(plan, args)
         # A draft stops partway through this sampling step, and the job that finishes the draft resumes there.

@@ -1,7 +1,10 @@
 """Choose the layout with the highest throughput, given the costs of the models' stages and the available GPUs.
 
-Two forms are compared: "shared" (all stages in one process on each GPU) and "pools" (a deployment for each stage).
-FP8 changes the frames, and offloading slows every step. These are "sacrifices": a model gets them only if nothing fits without.
+Two forms of layout are compared. In "shared", each GPU has one process that runs all stages. In "pools", each stage has
+its own deployment. The class `Pool` means something else: a set of equal nodes in the cluster.
+
+Two ways to save memory have a price, which the code calls a "sacrifice": FP8 changes the frames, and offloading slows
+every step. A model gets these options only if no layout fits without them.
 """
 
 import math
@@ -21,9 +24,10 @@ from aiprod.capacity.pools import Pool, with_gpus
 from aiprod_components.errors import ConfigError
 
 FORMS: tuple[LayoutForm, ...] = ("shared", "pools")
-TIE_FRACTION = 0.995  # layouts with this fraction of the best throughput count as tied; the cheapest and simplest wins
-# With several models, a layout that lets GPUs move between them as traffic shifts is preferred, if it reaches this
-# fraction of the best throughput.
+# Layouts that reach this fraction of the best throughput count as tied. The one with the fewest GPUs and options wins.
+TIE_FRACTION = 0.995
+# With several models, traffic may shift from one model to another. A layout is flexible if GPUs can follow that shift.
+# A flexible layout is preferred if it reaches this fraction of the best throughput.
 FLEXIBLE_LAYOUT_FRACTION = 0.85
 
 
@@ -42,13 +46,15 @@ def plan_layout(
     form: LayoutForm | None = None,
     machine: Machine | None = None,
 ) -> LayoutChoice:
-    """Choose a layout for the GPUs of a `machine` or a cluster, in the given `form` or else in the better one.
+    """Choose a layout for the GPUs in `pools`. Pass `machine` if they are all in one machine rather than a cluster.
+
+    The layout has the given `form`, or else the better of the two forms. The result also has the other form, for comparison.
 
     Raises ConfigError if nothing fits; the message names the memory that is lacking.
     """
     supplies = [_supply_of(pool, costs) for pool in with_gpus(pools)]  # each pool's GPUs, with their speed for these models
     found: dict[LayoutForm, Layout | str] = {}  # each form's best layout, or the reason why none fits
-    sacrifices: dict[LayoutForm, int] = {}  # how much each form's layout gives up to save memory; lower is better
+    sacrifices: dict[LayoutForm, int] = {}  # each form's sacrifice, summed over the models; lower is better
     for each in FORMS:
         best = _best_within_ram(costs.models, supplies, each, machine)
         if best is None:
@@ -56,7 +62,9 @@ def plan_layout(
         else:
             found[each] = size_layout(costs.models, best.variants, best.steady_state, supplies, machine)
             sacrifices[each] = sum(variant.sacrifice for variant in best.variants)
-    chosen = found.pop(form or _better_form(found, sacrifices, is_timed=costs.source is not None))
+    # `costs.source` says where the times come from. It is None if the stages' times are unknown.
+    chosen_form = form or _better_form(found, sacrifices, is_timed=costs.source is not None)
+    chosen = found.pop(chosen_form)
     if isinstance(chosen, str):
         raise ConfigError(chosen)
     (other,) = found.values()

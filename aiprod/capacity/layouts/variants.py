@@ -1,7 +1,8 @@
-"""Derive a model's variants: the costs of its stages under each option that saves memory (FP8, offloading, `split`).
+"""Compute the time and memory that a model's stages need under each memory-saving option, for the layout planner.
 
-`split` puts the two transformers of a denoiser into two stages, `denoiser` and `denoiser_2`.
-The variants are computed from the headers of the weight files, so a model is rehearsed only once.
+The options are FP8, offloading, and `split`, which puts a denoiser's two transformers into the stages `denoiser` and
+`denoiser_2`. A model with one choice of these options is a "variant". The variants are derived from the headers of the
+weight files, so a model is rehearsed only once.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -28,20 +29,24 @@ from aiprod_components.stage_table import SAMPLING_STAGES
 from aiprod_components.stages import stages_of
 from deployments.config.settings import FamilyArgs
 
-UNKNOWN_WORKING_FRACTION = 0.2  # fraction of GPU memory reserved as working memory for a sampler that was not rehearsed
+# Without a rehearsal, the denoiser and the refiner are assumed to need this fraction of GPU memory beyond their weights.
+UNKNOWN_WORKING_FRACTION = 0.2
 
 
 @dataclass(frozen=True)
 class StageWork:
-    """Holds a stage's memory, and its work for an average video of the traffic, before any variant is applied."""
+    """Holds a stage's memory and time before any memory-saving option is applied.
 
-    weights: float  # bytes, without FP8
-    ways: tuple[RunMode, ...]  # its working memory and seconds; a VAE has one entry for each tile size
+    The times and passes are averages per video, over all expected requests.
+    """
+
+    weights: float  # bytes of weights, without FP8
+    ways: tuple[RunMode, ...]  # the ways to run the stage, each with its memory and seconds; a VAE has one per tile size
     host_seconds: float = 0.0  # CPU seconds in addition to the GPU's time
-    passes: float = 0.0  # how often its network runs
+    passes: float = 0.0  # the number of forward passes of its network
 
     def scaled(self, factor: float) -> "StageWork":
-        """Return the stage with this many times the work."""
+        """Return a copy whose seconds and passes are multiplied by `factor`."""
         ways = []
         for way in self.ways:
             seconds = {gpu: factor * each for gpu, each in way.seconds.items()}
@@ -51,7 +56,10 @@ class StageWork:
 
 @dataclass(frozen=True)
 class ModelWork:
-    """Holds the work of a model with its configured args. The fields after `stages` are copied into its `ModelCost`."""
+    """Holds the memory and time of a model's stages, as its `args` configure it.
+
+    `costs_of` turns this into a `ModelCost`, the planner's input. The fields after `stages` are copied unchanged.
+    """
 
     args: Mapping[str, Any]
     family: Family
@@ -59,12 +67,15 @@ class ModelWork:
     second: float = 0.5  # the fraction of the sampling that `split` would move to `denoiser_2`
     video: str | None = None  # the largest video that memory is planned for, as WIDTHxHEIGHTxFRAMES
     requests: tuple[RequestCost, ...] = ()  # the calls of each typical request
-    ranks: tuple[int, ...] = ()  # the numbers of ranks that its samplers can have
-    halved: tuple[int, ...] = ()  # those numbers at which each half of the ranks runs one guidance pass
+    ranks: tuple[int, ...] = ()  # the numbers of GPUs that a replica of the denoiser or refiner can span
+    halved: tuple[int, ...] = ()  # the values of `ranks` at which the GPUs form two halves that each run one guidance pass
 
 
 def make_family_for_layout(args: Mapping[str, Any]) -> Family:
-    """Make a family from its args. Raises AiprodError, also if the args require several ranks: the planner chooses the ranks."""
+    """Make a family from its args. Raises AiprodError if that fails.
+
+    Args that require several ranks are refused, because the planner chooses the number of ranks.
+    """
     family = FamilyArgs.model_validate(args).make()
     _refuse_ranks(family)
     return family

@@ -1,7 +1,7 @@
 """Estimate how long a kernel takes inside a network, from a GPU's data sheet or from its measured speeds.
 
-benchmarks/gpu-times.md, "How seconds are computed", has the sources. `python -m benchmarks.sizing.true_size published`
-compares the result with published times.
+The sources of the figures below are in benchmarks/gpu-times.md, under "How seconds are computed".
+`python -m benchmarks.sizing.true_size published` compares the estimates with times that others have published.
 """
 
 from collections.abc import Mapping
@@ -12,16 +12,16 @@ from aiprod.capacity.timing.measured_gpu import Precision
 
 # GPU architectures. GeForce 50 and RTX PRO are the smaller Blackwell chips, whose attention speeds differ from the B200's.
 Generation = Literal["Ampere", "Ada", "Hopper", "Blackwell", "GeForce 50", "RTX PRO"]
-# The kind of a kernel: "product" is a matmul, and "memory" has no matmul at all.
+# The kind of a kernel. "product" is a matmul. "memory" is a kernel without a matmul, which is limited by memory bandwidth.
 KernelKind = Literal["product", "attention", "convolution", "memory"]
 # Names of attention backends.
 DEFAULT_BACKEND = "default"  # the attention backend that torch chooses
 MASKED_BACKEND = "masked"  # the backend that torch chooses for attention with a mask
-# The backend whose speed our block-sparse Triton kernel is assumed to have: it uses FlashAttention 2's method.
+# Our block-sparse Triton kernel uses FlashAttention 2's method, so it is assumed to be as fast as this backend.
 TRITON_BACKEND = "flash"
 
 # Inside a network, kernels are slower than in isolation. They reach these fractions of the isolated FLOP/s and memory bandwidth.
-# Both were fitted to published times, together with the speed of Blackwell's default attention below.
+# Both values were fitted to published times. So was Blackwell's default entry in ATTENTION_FRACTIONS.
 ARITHMETIC_EFFICIENCY = 0.85
 BANDWIDTH_EFFICIENCY = 0.59
 
@@ -34,9 +34,9 @@ ATTENTION_FRACTIONS: Mapping[Generation, Mapping[str, float]] = {
     "GeForce 50": {DEFAULT_BACKEND: 0.83, "flash": 0.83, "efficient": 0.53, "sage": 2.5},
     "RTX PRO": {DEFAULT_BACKEND: 0.83, "flash": 0.83, "efficient": 0.53, "sage": 1.6},
 }
-CONVOLUTION_FRACTION = 0.875  # the same for convolutions
-FLOAT8_FRACTION = 0.9  # the utilization of FP8 matmuls, relative to that of 16-bit matmuls
-COPY_FRACTION = 0.9  # fraction of the data sheet's memory bandwidth that kernels reach
+CONVOLUTION_FRACTION = 0.875  # the speed of convolutions, also as a fraction of the sustained 16-bit matmul speed
+FLOAT8_FRACTION = 0.9  # if 16-bit matmuls reach 70% of their peak speed, FP8 matmuls reach 0.9 * 70% of theirs
+COPY_FRACTION = 0.9  # the fraction of the data sheet's GPU memory bandwidth that a kernel reaches in isolation
 
 MIN_SECONDS = 5e-6  # the shortest time of any GPU kernel
 COPY_SPEED = 10e9  # assumed bytes a second for copies to the GPU from RAM that is not pinned

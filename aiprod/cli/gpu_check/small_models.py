@@ -1,4 +1,4 @@
-"""Write small Wan and LTX-2 checkpoints with random weights, for the GPU checks.
+"""Write small Wan and LTX-2 checkpoints with random weights, on which `aiprod doctor --gpu` runs its checks.
 
 Their attention heads are as wide as those of the published models, because kernels depend on that width.
 """
@@ -15,14 +15,19 @@ import torch
 HEAD_DIM = 128  # channels per attention head
 TEXT_WIDTH = 64  # the width of the text encoder
 LAYERS = 2  # in each text encoder and transformer
-QUERY_KEY_GAIN = 2.0  # scales queries and keys; with less, attention averages all tokens alike, which would hide a wrong kernel
-OUTPUT_GAIN = 3.0  # scales the prediction, so that it dominates the initial noise in the result
+# The factor for queries and keys. With a smaller one, attention would weight all tokens alike, which would hide a wrong kernel.
+QUERY_KEY_GAIN = 2.0
+OUTPUT_GAIN = 3.0  # the factor for the transformer's output, so that the result depends more on it than on the initial noise
 
 
 def _wan(heads: int, *, expand_timesteps: bool = False) -> Any:
-    """Build a small diffusers pipeline of Wan, whose transformer has `heads` attention heads."""
+    """Build a small diffusers pipeline of Wan, whose transformer has `heads` attention heads.
+
+    `expand_timesteps` gives each token its own timestep, as in Wan 2.2 5B.
+    """
     diffusers = import_module("diffusers")
     transformers = import_module("transformers")
+    # The tokenizer's vocabulary, as pairs of a token and its log probability. "▁" marks the start of a word.
     pieces = [("<pad>", 0.0), ("</s>", 0.0), ("<unk>", 0.0), *((letter, -1.0) for letter in f"▁{ascii_lowercase}")]
     text = transformers.UMT5Config(vocab_size=len(pieces), d_model=TEXT_WIDTH, d_kv=16, d_ff=2 * TEXT_WIDTH, num_layers=LAYERS, num_heads=4)
     return diffusers.WanPipeline(
@@ -42,6 +47,7 @@ def _ltx2(heads: int) -> Any:
     diffusers = import_module("diffusers")
     transformers = import_module("transformers")
     parts = import_module("diffusers.pipelines.ltx2")
+    # The tokenizer's vocabulary: the special tokens, and one token for each byte.
     tokens = ("<pad>", "<eos>", "<bos>", "<unk>", "<mask>", *(f"<0x{byte:02X}>" for byte in range(256)))
     size = {"hidden_size": TEXT_WIDTH, "intermediate_size": 2 * TEXT_WIDTH, "num_hidden_layers": LAYERS, "num_attention_heads": 2}
     gemma = transformers.Gemma3Config(
@@ -49,6 +55,7 @@ def _ltx2(heads: int) -> Any:
         vision_config={**size, "image_size": 28, "patch_size": 14},
         mm_tokens_per_image=1,
     )
+    # The size of LTX-2's connectors, the small transformers between the text encoder and the main transformer.
     connector = {"num_attention_heads": 1, "attention_head_dim": TEXT_WIDTH, "num_layers": 1}
     return diffusers.LTX2Pipeline(
         tokenizer=transformers.GemmaTokenizer(vocab={token: number for number, token in enumerate(tokens)}, add_bos_token=True),

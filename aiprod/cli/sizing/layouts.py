@@ -1,4 +1,4 @@
-"""Compute the costs of models for their expected traffic, and plan a cluster's GPU layout from them.
+"""Estimate the time and memory that models need for their expected requests, and plan a cluster's GPU layout from that.
 
 `aiprod capacity` and `aiprod k8s init` share this code.
 """
@@ -41,9 +41,16 @@ def find_costs(
 ) -> Costs:
     """Return the time and memory of the models' stages, from a rehearsal: a dry run without weights.
 
-    `models` has each family's args; pass `families` if they are built already. At most one of `request`, `traffic` and `server`
-    describes the requests. Measured times, from a `server` or a `times` file, replace the computed ones, and are assumed to come
-    from the first pool's GPU. `with_ranks` also considers replicas that span several GPUs. Raises AiprodError.
+    `models` has the args of each family. Pass `families` too if they are built already.
+    `pools` describes the hardware: a pool is a set of equal nodes. `with_ranks` also considers replicas that span several GPUs.
+
+    At most one of these three arguments describes the expected requests:
+    - `request`: the fields of one typical request.
+    - `traffic`: a file with a mix of requests.
+    - `server`: the URL of a server, whose finished jobs serve as examples.
+
+    The `server`'s jobs, or a `times` file, provide measured times, which replace the computed times. The measurements are
+    assumed to come from the GPU of the first pool that has GPUs. Raises AiprodError.
     """
     _check_exclusive(request=request, traffic=traffic, server=server)
     _check_exclusive(server=server, times=times)
@@ -52,7 +59,7 @@ def find_costs(
     for family in families:
         check_bfloat16(family, [pool.gpu_kind for pool in with_gpus(pools)])
     names = [family.name for family in families]
-    # By default, each model gets one typical request, all with a traffic weight of 1.
+    # Each entry is a request's body and its relative frequency. By default, all models are requested equally often.
     requests: list[workload.TypicalRequest] = [({"model": name, **(request or {})}, 1) for name in names]
     measured = {}
     source = computed_from(pool.gpu_kind for pool in with_gpus(pools))  # tells the user where the figures come from

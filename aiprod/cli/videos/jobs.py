@@ -54,7 +54,7 @@ class Order(StrEnum):
 
 
 class Variant(StrEnum):
-    """The files that can be downloaded for a video."""
+    """The values of `--variant`, which chooses the file of a video to download."""
 
     VIDEO = "video"
     THUMBNAIL = "thumbnail"
@@ -63,7 +63,7 @@ class Variant(StrEnum):
 
 
 class Target(StrEnum):
-    """The resources of a video for which a signed URL can be created."""
+    """The values of `--to`, which chooses what a signed link opens: one of a video's files, its stream, or its progress events."""
 
     VIDEO = "video"
     THUMBNAIL = "thumbnail"
@@ -75,6 +75,7 @@ class Target(StrEnum):
 
 app = group("jobs", help="List, watch, download, cancel and reuse the videos of a server.")
 
+# Arguments and options that several commands share.
 VideoId = Annotated[str, typer.Argument(metavar="ID", help=f"The video's id, {ID_HELP}.", show_default=False)]
 VideoIds = Annotated[list[str], typer.Argument(metavar="ID...", help=f"The id of each video, {ID_HELP}.", show_default=False)]
 NewPrompt = Annotated[str, typer.Argument(metavar="PROMPT", help="What the new video shows.", show_default=False)]

@@ -1,4 +1,8 @@
-"""Check each clip of a dataset by decoding it once, and assign its bucket (training size) or the reason why it is left out."""
+"""Check each clip of a dataset by decoding it once.
+
+A usable clip gets a bucket: the size, length and frame rate at which it is trained. Any other clip gets the reason why
+it is left out. Training takes one or more spans from a clip. A span is a piece that has the bucket's length.
+"""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -18,14 +22,15 @@ from aiprod_components.values import VideoShape
 
 FRAME_RATE_TOLERANCE = 0.01  # relative difference up to which a clip's frame rate counts as the bucket's
 MIN_AUDIBLE_PEAK = 1e-3  # peak amplitude (-60 dB) below which an audio track counts as muted
-SPLIT_SECONDS = 5.5  # max length of a clip from `aiprod data split`, unless --longest is raised
-# A checked clip has notes: sentences about what is unusual in it. These are the first words of the notes that report defects.
+# The default max length of a clip from `aiprod data split`. `is_too_long` is more lenient with clips up to this length.
+SPLIT_SECONDS = 5.5
+# A checked clip has notes, which tell the user what is unusual about it. A note about a defect begins with one of these texts.
 CUT_NOTE = "has a cut"
 BARS_NOTE = "has black bars"
 INTERLACED_NOTE = "is interlaced"
 BLANK_NOTE = "shows nothing but one colour"
 ANIMATED_NOTE = "is animated, and only its first frame is trained"
-# For each such note, the warning in the training plan. The text continues "3 of 20 clips, such as NAME, ...".
+# The warning that the user sees before training, for each defect. It follows the words "3 of 20 clips, such as NAME,".
 DEFECT_WARNINGS = {
     CUT_NOTE: "have a cut inside, which the model would learn; divide them with `aiprod data split`",
     BARS_NOTE: "have black bars, which the model would learn; crop them, as `aiprod data split` does",
@@ -44,17 +49,18 @@ class Clip:
     row: Row
     digest: str = ""  # hash of the video file's content
     info: VideoFileInfo | None = None  # the file's properties: size, duration, frame rate
-    bucket: VideoShape | None = None  # the size, length and frame rate of training; None if the clip is left out
+    bucket: VideoShape | None = None  # None if the clip is left out
     reason: str = ""  # why the clip is left out
     notes: tuple[str, ...] = ()  # what is unusual about a clip that is used
     images: tuple[Pixels, ...] = field(default=(), repr=False, compare=False)  # thumbnails of the trained frames
-    companion_digests: Mapping[str, str] = field(default_factory=dict[str, str])  # digests of the "reference" and "mask" files
+    # The content hashes of the clip's "reference" (the input video for an in-context LoRA) and its "mask", if it has them.
+    companion_digests: Mapping[str, str] = field(default_factory=dict[str, str])
     with_audio: bool = False  # the clip's audio is trained too
-    starts: tuple[int, ...] = (0,)  # the first frame of each span that is trained, at the bucket's rate
+    starts: tuple[int, ...] = (0,)  # the first frame of each trained span, counted at the bucket's frame rate
 
     @property
     def seconds(self) -> float:
-        """The length of one span: a piece of the clip that fills its bucket."""
+        """The length of one span."""
         return 0.0 if self.bucket is None else self.bucket.num_frames / self.bucket.frame_rate
 
     @property

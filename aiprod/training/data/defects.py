@@ -6,12 +6,15 @@ import numpy as np
 from jaxtyping import UInt8
 
 # A "line" is a row or a column of pixels. A pixel is "lit" if it is brighter than a black bar in at least one frame.
-MAX_BAR_BRIGHTNESS = 18  # max brightness of a bar above black, in 8-bit levels; noise and compression lift it
-MIN_BLACK_FRACTION = 0.98  # min fraction of a line's pixels that are black in every frame, for it to be part of a bar
-# Min fraction of lit pixels along the image's edge beside a bar; a subject on a black background has less.
+# A bar may be this much brighter than pure black, in 8-bit levels, because of noise and compression.
+MAX_BAR_BRIGHTNESS = 18
+MIN_BLACK_FRACTION = 0.98  # a line can be part of a bar only if at least this fraction of its pixels is not lit
+# Where a bar ends and the image begins, at least this fraction of a line must be lit. This distinguishes bars from a subject on
+# a black background, which lights fewer pixels there.
 MIN_LIT_EDGE_FRACTION = 0.5
 MIN_BARS_FRACTION = 0.02  # min thickness of two opposite bars together, as a fraction of the frame's height or width
-MIN_CONTENT_FRACTION = 0.3  # min fraction of the height or width between the bars; a portrait video in a wide frame fills 0.32
+# The image between two bars must fill this fraction of the height or width. A portrait video in a wide frame fills 0.32.
+MIN_CONTENT_FRACTION = 0.3
 MAX_BLANK_CONTRAST = 12  # max difference between the darkest and the brightest pixel of a blank frame
 
 
@@ -28,7 +31,7 @@ class DefectFinder:
     """Finds defects in the thumbnails of a clip's frames."""
 
     def __init__(self) -> None:
-        self.is_blank = True
+        self.is_blank = True  # whether every frame so far has only one colour
         self._brightest: np.ndarray | None = None  # each pixel's max over the frames so far
 
     def add_frame(self, image: UInt8[np.ndarray, "h w 3"]) -> None:
@@ -38,6 +41,7 @@ class DefectFinder:
 
     @property
     def has_bars(self) -> bool:
+        # `max(axis=2)` takes each pixel's brightest colour channel. `any` asks whether some border has a bar.
         return self._brightest is not None and any(find_bars(self._brightest.max(axis=2)))
 
 

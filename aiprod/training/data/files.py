@@ -1,4 +1,7 @@
-"""List the files of a dataset folder, skipping system files and AIPROD's own output, and find files by loosely spelt names."""
+"""List the files of a dataset folder, skipping system files and AIPROD's own output.
+
+`FileFinder` finds a file even if its name is spelt with other capitals, or saved in another encoding.
+"""
 
 import os
 import unicodedata
@@ -15,14 +18,16 @@ from aiprod_components.media.readers.film_formats import FILM_ENDINGS
 
 MEDIA_ENDINGS = (*FILM_ENDINGS, ".gif", *IMAGE_ENDINGS)
 SYSTEM_FILES = {"thumbs.db", "desktop.ini", "__macosx", "@eadir", "$recycle.bin", "system volume information", "lost+found"}
-CACHE_FOLDERS = ("_controls",)  # folders of depth maps and masks that ai-toolkit computes
-RUN_FILES = ("recipe.yaml", "data.jsonl")  # a folder with both files is a training run
+CACHE_FOLDERS = ("_controls",)  # folders in which ai-toolkit, another trainer, caches depth maps and masks
+RUN_FILES = ("recipe.yaml", "data.jsonl")  # a folder with both files is the output of a training run
 RUN_FOLDERS = ("samples", "checkpoints")  # the subfolders of a training run whose files are not training clips
-OUTPUT_LIST_FILE = ".aiprod-output"  # a file that lists the previews which AIPROD wrote into its folder
-SHEET_MARK = "AIPROD contact sheet"  # written into the header of a contact sheet (an image with thumbnails of all clips)
+OUTPUT_LIST_FILE = ".aiprod-output"  # if AIPROD writes previews into a folder, it lists their names there in this file
+# A contact sheet is an image with thumbnails of all clips. It is no training image, and is recognized by this text in
+# its header, or by the ending of its name.
+SHEET_MARK = "AIPROD contact sheet"
 SHEET_ENDING = "-sheet.png"
-# Code pages that zip files from Windows use for file names. If a table names a file that is not found, the name is
-# encoded in each of these, and looked up again.
+# Code pages that zip files from Windows use for file names. After unzipping, a name may still be in its code page.
+# So if a dataset's table (such as a CSV file) names a file that is not found, the name is looked up in each code page.
 ZIP_ENCODINGS = (
     *(f"cp{number}" for number in range(1250, 1258)),
     *("cp866", "gb18030", "cp950", "cp932", "euc_jp", "cp949", "cp874", "koi8_r", "cp437", "cp850"),
@@ -32,8 +37,8 @@ ZIP_ENCODINGS = (
 def list_files(folder: Path, parents: frozenset[Path] = frozenset()) -> Iterator[Path]:
     """Yield the files below a folder. Broken symlinks and unreadable subfolders are yielded too, so that they get reported.
 
-    `parents` holds the parent folders during the recursion, so that a symlink to one of them is not followed. Raises
-    InvalidRequestError if the top folder cannot be listed.
+    `parents` holds the parent folders during the recursion, so that a symlink to one of them is not followed.
+    Raises InvalidRequestError if the top folder cannot be listed.
     """
     if (resolved := folder.resolve()) in parents:
         return
@@ -45,7 +50,7 @@ def list_files(folder: Path, parents: frozenset[Path] = frozenset()) -> Iterator
         yield folder
         return
     is_run = all(name in entries for name in RUN_FILES)
-    if is_run and parents:
+    if is_run and parents:  # skip a training run that lies inside the dataset's folder
         return
     generated = {*CACHE_FOLDERS, *(RUN_FOLDERS if is_run else ()), *_recorded_outputs(folder)}
     for name, path in entries.items():

@@ -17,8 +17,8 @@ class Translations(Strict):
 
     caption: str  # the caption that was translated, stored so that a later edit is noticed
     languages: dict[str, str]  # the translated text, by language name
-    # Translations of the clip's previous captions, by caption and then language. They are kept since the user may
-    # have corrected them.
+    # If the clip's caption was edited, the translations of its older versions: earlier[caption][language] is a text.
+    # They are kept because the user may have corrected them by hand.
     earlier: dict[str, dict[str, str]] = Field(default_factory=dict[str, dict[str, str]])
 
     def of(self, caption: str) -> dict[str, str]:

@@ -1,6 +1,6 @@
 """Measure the CPU time that a pretraining run spends on loading data, by running its own code on a few of its clips.
 
-A span is a piece of a clip that is one training example.
+The estimate of the run's duration uses these times. A span is a piece of a clip that is one training example.
 """
 
 import hashlib
@@ -27,7 +27,7 @@ from aiprod.training.pretrain.recipe import ModelRecipe
 from aiprod.training.pretrain.sizes import SPECIFIED
 from aiprod_components.files.written_values import Strict
 
-TIMED_CLIPS = 3
+TIMED_CLIPS = 3  # the number of clips that are timed
 
 
 class HostCosts(Strict):
@@ -36,27 +36,27 @@ class HostCosts(Strict):
     checking: float  # the first check of a clip, which decodes it to thumbnails
     decoding: float  # decoding at the training size
     halving: float  # downscaling to half resolution
-    edges: float  # edge detection
+    edges: float  # Canny edge detection
     sound: float = 0.0  # reading and storing the audio
     storing: float  # writing the half-resolution latents to the cache
-    drawing: float  # reading those latents back, and sampling their noise
+    drawing: float  # reading those latents back for a training step, and drawing random noise of their shape
     clip_bytes: float  # bytes per frame in the video file
 
 
-# Typical costs, for a plan without clips. They were measured at the full-size model's resolution (`SPECIFIED`), on
-# clips that `aiprod data split` made from 1080p video: see benchmarks/results/training_host.json.
+# Typical costs, for an estimate without a dataset. They were measured at the resolution of the full-size model, `SPECIFIED`.
+# The clips came from `aiprod data split` on 1080p video: see benchmarks/results/training_host.json.
 TYPICAL_COSTS = HostCosts(
     checking=0.007, decoding=0.02, halving=0.0006, edges=0.009, sound=0.002, storing=4e-5, drawing=1.3e-4, clip_bytes=27_000
 )
 
 
 def host_costs(recipe: ModelRecipe, footage: Footage | None) -> HostCosts:
-    """Measure the costs on this machine, or return the typical ones if there are no clips.
+    """Measure the costs on this machine with the dataset `footage`. Without a dataset, return typical costs.
 
-    Measurements are cached, so that a run gets the same number of steps as its plan.
+    Measurements are cached, because they vary. A run with a time budget then gets the number of steps that was estimated for it.
     """
     if footage is None:
-        # The costs of work on resized frames are scaled by the recipe's frame area, relative to the measured one.
+        # Four of the tasks work on resized frames, so their costs grow with the frame area that the recipe asks for.
         area_ratio = recipe.size.width * recipe.size.height / (SPECIFIED.model.video.width * SPECIFIED.model.video.height)
         return TYPICAL_COSTS.model_copy(
             update={name: area_ratio * getattr(TYPICAL_COSTS, name) for name in ("halving", "edges", "storing", "drawing")}

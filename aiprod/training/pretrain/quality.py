@@ -1,4 +1,7 @@
-"""Measure a pretrained model's quality on held-out clips, with the stages that serve it, and make sample videos."""
+"""Measure a pretrained model's quality on held-out clips, and make sample videos.
+
+The model runs through the same stages as on a server. It is measured on spans, which are short pieces of the clips.
+"""
 
 import gc
 from collections.abc import Sequence
@@ -34,8 +37,8 @@ from aiprod_components.tensors import Frames as Pixels
 from aiprod_components.tensors import Latents
 from aiprod_components.values import VideoShape
 
-NUM_SAMPLE_VIDEOS = 4  # number of held-out captions for which a video is generated; for FVD, all get one
-MAX_PAIRED_SPANS = 64  # max number of held-out spans (pieces of clips) that are measured, if FVD or LPIPS is computed
+NUM_SAMPLE_VIDEOS = 4  # a video is generated for this many held-out captions; if FVD is computed, for every measured span
+MAX_PAIRED_SPANS = 64  # max number of spans to measure if FVD or LPIPS is computed; otherwise HELD_OUT_SPANS applies
 
 
 class Similarity(NamedTuple):
@@ -54,12 +57,13 @@ class Quality:
 
     spans: int
     vae: Similarity  # the VAE's reconstruction
-    # The next three start from a span's half-resolution latents, and are compared with its full-resolution frames.
+    # For the next three metrics, a span's half-resolution latents are brought to full resolution in three ways.
+    # Each result is compared with the span's true frames.
     enlarged: Similarity  # decoded, and enlarged bicubically
     upsampled: Similarity  # through the latent upsampler
     refined: Similarity  # through the upsampler and the refiner
-    lpips: float | None  # of the VAE's reconstructions; None without AlexNet's weights
-    fvd: float | None  # of videos generated from the spans' captions; None without I3D's weights
+    lpips: float | None  # LPIPS of the VAE's reconstructions; None without AlexNet's weights
+    fvd: float | None  # FVD of videos generated from the spans' captions; None without I3D's weights
 
 
 def measure_similarity(frames: Frames, reference: Frames) -> Similarity:
@@ -71,7 +75,9 @@ def measure_similarity(frames: Frames, reference: Frames) -> Similarity:
         one, other = (rearrange(frame, "h w c -> 1 c h w") / 255 for frame in pair)
         errors.append((one - other).square().mean().item())
         similarities.append(cast(Tensor, structural_similarity_index_measure(one, other, data_range=1.0)).item())
-    return Similarity(-10 * torch.tensor(fmean(errors)).clamp(min=1e-10).log10().item(), fmean(similarities))
+    mean_squared_error = torch.tensor(fmean(errors)).clamp(min=1e-10)  # equal frames get 100 dB, not infinity
+    psnr = -10 * mean_squared_error.log10().item()
+    return Similarity(psnr, fmean(similarities))
 
 
 class SingleLoadedStage:

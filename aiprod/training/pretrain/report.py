@@ -1,4 +1,7 @@
-"""Write a pretraining run's report.html: its metrics, each part's curves and samples, and videos beside the held-out clips."""
+"""Write report.html, which shows the user the metrics, loss curves and sample videos of a pretraining run.
+
+A run trains the model part by part. A part is a network such as the VAE, or one phase of the denoiser's training.
+"""
 
 from html import escape
 from pathlib import Path
@@ -18,11 +21,12 @@ MAX_SHOWN = 8  # max number of held-out captions whose final videos are shown
 
 
 def write_report(run: ModelRun, quality: Quality | None = None) -> None:
-    """Write the report. `quality` is None until all parts have ended."""
+    """Write the report. Until all parts are trained, `quality` is None, and the VAE's metrics are shown in its place."""
     recipe, progress = run.recipe, run.progress
     vae_metrics = vae_table(progress.result_of("vae")) if progress.has_ended("vae") else []
+    # The table of metrics is empty until the VAE is trained. `filter` below drops an empty table.
     tables = [vae_metrics if quality is None else quality_table(quality), parts_table(run)]
-    # The title of each round (one stretch of training a part), by the round's folder.
+    # A part may be trained in several rounds, each with its own folder. This maps each such folder to its title.
     rounds = {
         folder: PARTS[part].title if number == 1 else f"{PARTS[part].title}, round {number}"
         for part in recipe.trained_parts
@@ -52,7 +56,11 @@ def _curves(folder: Path, title: str) -> str:
 
 
 def _round_samples(folder: Path, title: str, *, below: Path) -> str:
-    """Show the videos of a round: a row for each held-out clip, with the VAE's reconstruction or a phase's steps."""
+    """Return the HTML for the sample videos of a round, with one row for each held-out clip.
+
+    A row shows the VAE's reconstruction, or the videos that the denoiser made at several training steps.
+    The links are relative to the folder `below`, which holds the report.
+    """
     rows: dict[str, list[Path]] = {}
     for file in sorted((folder / SAMPLES).glob("*/*.mp4"), key=lambda file: (file.stem, file.parent.name != "true", file.parent.name)):
         rows.setdefault(file.stem, []).append(file)

@@ -1,6 +1,7 @@
-"""Add sequence parallelism to Wan-like transformers: each rank holds a shard of the tokens, and they exchange them for self-attention.
+"""Add sequence parallelism to Wan-like transformers.
 
-The exchange is in `hf/token_shards.py`. Diffusers' own `enable_parallelism` is not used: it cannot be tested without
+Each rank computes only its shard of the tokens. Self-attention needs all tokens, so the ranks exchange their shards there.
+That exchange is in `hf/token_shards.py`. Diffusers' own `enable_parallelism` is not used: it cannot be tested without
 a GPU, and it supports neither VACE nor SkyReels.
 """
 
@@ -31,10 +32,11 @@ class ShardedAttention(WanAttention):
 def shard_tokens(transformer: Any, group: dist.ProcessGroup) -> Shards:
     """Install the hooks that shard a transformer's tokens among the ranks of `group`.
 
-    From then on, all computing ranks must call it with the same keyword arguments, and each gets the whole result. The number of ranks must
-    divide the number of attention heads.
+    From then on, all ranks that take part in a forward pass must call the transformer with the same keyword arguments.
+    Each rank gets the whole result. The number of ranks must divide the number of attention heads.
     """
-    if (existing := getattr(transformer, "token_shards", None)) is not None:  # hooked already, by a stage that then failed to load
+    # The hooks exist already if a stage installed them and then failed to load.
+    if (existing := getattr(transformer, "token_shards", None)) is not None:
         existing.group = group
         return existing
     transformer.token_shards = shards = Shards(group)
@@ -43,8 +45,9 @@ def shard_tokens(transformer: Any, group: dist.ProcessGroup) -> Shards:
     # Before each pass: divide the tokens among the ranks, and keep this rank's timesteps.
     def divide(_: nn.Module, args: tuple[()], kwargs: dict[str, Any]) -> tuple[tuple[()], dict[str, Any]]:
         latent_count = kwargs["hidden_states"].shape[2:].numel()
-        shards.divide(latent_count // torch.Size(patch).numel())
-        timestep = kwargs["timestep"]  # Wan 2.2 5B has one for each token
+        token_count = latent_count // torch.Size(patch).numel()
+        shards.divide(token_count)
+        timestep = kwargs["timestep"]  # usually one per video, which needs no sharding; Wan 2.2 5B has one per token
         if timestep.ndim != 2:
             return args, kwargs
         return args, kwargs | {"timestep": shards.of(timestep, dim=1)}
@@ -52,9 +55,12 @@ def shard_tokens(transformer: Any, group: dist.ProcessGroup) -> Shards:
     # After the patch embedding: keep this rank's tokens.
     def own_tokens(_: nn.Module, __: Any, grid: Float[Tensor, "B C T H W"]) -> Float[Tensor, "B C s"]:
         tokens = grid.flatten(2)
-        return shards.of(F.pad(tokens, (0, sum(shards.sizes) - tokens.shape[2])), dim=2)  # VACE pads a shorter control video
+        # VACE's control video may have fewer tokens than the video. Pad it to the full number before sharding.
+        return shards.of(F.pad(tokens, (0, sum(shards.sizes) - tokens.shape[2])), dim=2)
 
-    transformer.register_forward_pre_hook(divide, with_kwargs=True, prepend=True)  # before equal timesteps are grouped
+    # `prepend` makes this hook run before the hook in `hf/equal_timesteps.py`, which merges equal timesteps.
+    transformer.register_forward_pre_hook(divide, with_kwargs=True, prepend=True)
+    # Shard the rotary embedding like the tokens, and gather all tokens again after the last layer.
     transformer.rope.register_forward_hook(lambda _, __, rotation: tuple(shards.of(part, dim=1) for part in rotation))
     transformer.proj_out.register_forward_hook(lambda _, __, output: shards.all_tokens(output))
     for name, module in transformer.named_modules():

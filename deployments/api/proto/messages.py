@@ -26,12 +26,15 @@ Kind = TypeVar("Kind", bound=Message)
 
 
 def read_fields(request: Message) -> dict[str, Any]:
-    """Return the fields that are set in a flat message, as HTTP's query would have them."""
+    """Return the fields that are set in a message without nested messages. They correspond to HTTP's query parameters."""
     return {field.name: list(value) if field.is_repeated else value for field, value in request.ListFields()}
 
 
 def read_status(number: int) -> str | None:
-    """Return a status by its name in HTTP, or None if it is unspecified. Raises InvalidRequestError."""
+    """Convert a value of the enum `Video.Status` to its name in the HTTP API, such as "queued".
+
+    Return None for 0, which means unspecified. Raises InvalidRequestError for an unknown value.
+    """
     if number not in Video.Status.values():
         raise InvalidRequestError(f"status must be one of {', '.join(Video.Status.keys())}, got {number}", field="status")
     return Video.Status.Name(number).lower() if number else None
@@ -45,17 +48,19 @@ def read_lifetime(request: Message, name: str) -> dict[str, Any]:
 def read_body(request: Message) -> Body:
     """Convert a request message to the body of the equivalent HTTP request. Raises InvalidRequestError.
 
-    The body merges the message's typed fields, its free-form `settings` and its `files`. No name may occur twice.
+    A message has three sources of request fields: its own protobuf fields, the free-form Struct `settings`, and the map
+    `files`. The body merges all three. No name may occur twice.
     """
     if request.ByteSize() > MAX_BYTES:
         raise InvalidRequestError(f"the request must be at most {MAX_BYTES} bytes; send large files by UploadMedia")
-    typed = [field.name for field in request.DESCRIPTOR.fields if field.has_presence and field.name != "settings"]
-    fields = {name: getattr(request, name) for name in typed if request.HasField(name)}
-    if "video_id" in fields:
+    # `has_presence` is false for repeated fields and maps, so `files` is left out here too.
+    field_names = [field.name for field in request.DESCRIPTOR.fields if field.has_presence and field.name != "settings"]
+    fields = {name: getattr(request, name) for name in field_names if request.HasField(name)}
+    if "video_id" in fields:  # HTTP nests this id
         fields["video"] = {"id": fields.pop("video_id")}
     struct = getattr(request, "settings", Struct())
     _check_size(struct)
-    settings: dict[str, Any] = whole_numbers(_record(struct))
+    settings: dict[str, Any] = whole_numbers(_record(struct))  # a Struct stores all numbers as floats: turn 7.0 back into 7
     files: dict[str, bytes] = dict(getattr(request, "files", {}))
     if len(files) > MAX_VALUES:
         raise InvalidRequestError(f"the request has more than {MAX_VALUES} files; leave out what is not needed", field="files")
@@ -98,6 +103,7 @@ def _nested(value: Value) -> Struct | ListValue | None:
 
 
 def _record(settings: Struct) -> dict[str, Any]:
+    """Convert a Struct to a dict of plain Python values."""
     return {name: _python_value(value) for name, value in settings.fields.items()}
 
 

@@ -1,8 +1,9 @@
 """Announce committed job changes with PostgreSQL's NOTIFY, for the listeners in `notifications.py`.
 
-A transaction that notifies holds a server-wide lock until it commits. So the transactions that change jobs never notify.
-A background thread sends the notifications afterwards, with a commit that does not wait for the disk.
-If the process dies before that, listeners see the change at their next poll.
+In PostgreSQL, a transaction that notifies holds a server-wide lock while it commits, which would make job updates wait for
+each other. So the transactions that change jobs never notify. Instead, a background thread sends the notifications
+afterwards. Its transaction writes no rows, so its commit does not wait for the disk.
+If the process dies before it sends, listeners see the change at their next poll.
 """
 
 import threading
@@ -20,8 +21,9 @@ from deployments.jobs.db.notifications import CHANGED, QUEUED
 
 # Send one notification for each of several payloads.
 NOTIFY = text("SELECT pg_notify(:channel, payload) FROM unnest(CAST(:payloads AS text[])) AS payload")
-# The pause after each send, by channel, so that a busy server collects its changes into the next send. CHANGED has a short
-# pause because clients wait for it. QUEUED can have a longer one, because a dispatcher acts on it only at its next poll.
+# The pause after each send, by channel. On a busy server, the changes during a pause go out together in the next send.
+# - CHANGED says that a job has changed; the payload is the job's id. Clients wait for this news, so the pause is short.
+# - QUEUED says that a job was queued. A dispatcher acts on this news only at its next poll, so the pause can be longer.
 PAUSE_SECONDS = {CHANGED: 0.02, QUEUED: 0.25}
 
 
@@ -31,18 +33,18 @@ class Announcer:
     def __init__(self, database: Database, channel: str) -> None:
         self._database = database
         self._channel = channel
-        self._unsent: set[str] = set()
+        self._unsent: set[str] = set()  # the payloads for the next send
         self._lock = threading.Lock()
-        self._thread = ThreadPoolExecutor(1, channel)
+        self._thread = ThreadPoolExecutor(1, channel)  # one thread, named after the channel
 
     def announce(self, payloads: Collection[str]) -> None:
-        """Send payloads once this thread's transaction has committed. Does not wait for that."""
+        """Arrange for the payloads to be sent after the caller's open transaction has committed. Return at once."""
         if payloads and self._database.engine.dialect.name == "postgresql":
             self._database.after_commit(partial(self._add, payloads))
 
     def _add(self, payloads: Collection[str]) -> None:
         with self._lock:
-            if not self._unsent:
+            if not self._unsent:  # otherwise a send is already scheduled, and will include these payloads
                 self._thread.submit(self._send)
             self._unsent.update(payloads)
 

@@ -1,8 +1,10 @@
-"""Find the weights of stages, group them by the stages that use them, and move groups between the GPU and RAM.
+"""Move the weights of stages between the GPU and RAM, for a process in which several stages share a GPU.
 
-Weights are moved at the level of their storages, as FSDP does it: the bytes are copied, and the storage is resized to 0.
+Stages may have weights in common. So weights move in groups: a group is all weights that the same set of stages uses.
+
+A move works on a tensor's storage, as in FSDP: the bytes are copied to RAM, and the GPU storage is resized to 0.
 So every tensor remains the same Python object, which tied weights, views, hooks and compiled code rely on.
-`Module.to` would also allocate full memory for weights that are only broadcast views (`expand`).
+`Module.to` does not ensure that. It would also allocate full memory for weights that are only broadcast views (`expand`).
 """
 
 from collections import defaultdict
@@ -20,10 +22,11 @@ from aiprod_components.lora.files import Lora
 from aiprod_components.lora.fuser import LoraFuser
 from aiprod_components.stages.distributed.rank_group import RankGroup
 
-# Only tensors reached through these types count as weights; other tensors may belong to a cache that all stages
-# use.
+# A tensor counts as a weight only if it is found inside an object of these types. Any other tensor may belong to a
+# cache that all stages use.
 WEIGHT_OWNER_TYPES = (nn.Module, LoraFuser)
-# The types that `find_weights` does not look into. A RankGroup is among them because it may serve other stages too.
+# The types that `find_weights` does not search. A RankGroup (the processes of a multi-GPU replica) is skipped because
+# it may serve other stages too.
 TYPES_WITHOUT_WEIGHTS = (
     str,
     int,
@@ -37,13 +40,16 @@ TYPES_WITHOUT_WEIGHTS = (
     RankGroup,
 )
 
-StageSet = frozenset[str]  # the stages (FAMILY.STAGE) that use a group of weights; it identifies the group
+StageSet = frozenset[str]  # identifies a group of weights by the stages that use it, such as {"miniature.denoiser"}
 Storages = dict[UntypedStorage, Tensor]  # maps each storage to one of the tensors that view it
 
 
 @dataclass
 class StageStorages:
-    """Holds the storages of a stage's weights, which are empty while offloaded, and the objects that fuse LoRAs into them."""
+    """Holds the storages of a stage's weights, and the objects that fuse LoRAs into those weights.
+
+    A storage has the size 0 while it is offloaded to RAM.
+    """
 
     storages: Storages = field(default_factory=Storages)
     fusers: set[LoraFuser] = field(default_factory=set[LoraFuser])

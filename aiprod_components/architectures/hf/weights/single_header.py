@@ -1,6 +1,7 @@
-"""Work out from a single file's header which tensors belong to a part of the model, and which of them stay quantized.
+"""Read from a checkpoint's header which tensors belong to a part of the model, and which of them stay quantized when loaded.
 
-Planning uses this too, so it does not import torch.
+This is for single-file checkpoints, such as ComfyUI's, as opposed to diffusers folders. A part is one network, such as
+the transformer or the VAE. Planning uses this module too, so it does not import torch.
 """
 
 import math
@@ -20,13 +21,14 @@ TRANSFORMER_PREFIX = "model.diffusion_model."
 VAE_PREFIX = "vae."
 # Tensors to ignore: format markers, activation scales (activations are not quantized here), and an embedded tokenizer.
 IGNORED_TENSORS = re.compile(r"(^|\.)(scaled_fp8|comfy_quant|scale_input|input_scale|spiece_model|tekken_model|tokenizer_json)$")
-# Other networks in ComfyUI's files, also ignored: LTX-2's connectors, which come from the folder, and Gemma's unused encoders.
+# Other networks in ComfyUI's files, which are also ignored. LTX-2's text connectors are loaded from the model's diffusers
+# folder instead. The vision and audio encoders of Gemma, the text encoder, are never used.
 OTHER_NETWORKS = re.compile(r"_embeddings_connector\.|^(text_embedding_projection|vision_model|audio_model)\.")
 # The weights inside a network's numbered blocks. Only these may stay quantized.
 BLOCK_WEIGHT = re.compile(r"(blocks?|layers)\.\d+\..*\.weight$")
 VAE_BLOCK_WEIGHT = re.compile(r"^decoder\.transformer_blocks\.\d+\..*\.weight$")  # MiniMax-H3's VAE decoder is a transformer
-SCALE_BYTES = 4  # size of one row's or column's scale
-NVFP4_BLOCK = 16  # values that share one FP8 scale
+SCALE_BYTES = 4  # a quantized matrix has a scale for each row, and sometimes for each column; this is the size of one scale
+NVFP4_BLOCK = 16  # in the 4-bit format NVFP4, this many values share one FP8 scale
 
 Header = Mapping[str, Entry]  # a safetensors header: the dtype and shape of each tensor, by key
 Shapes = Mapping[str, tuple[int, ...]]
@@ -34,10 +36,10 @@ Shapes = Mapping[str, tuple[int, ...]]
 
 @dataclass(frozen=True)
 class FileAdapter:
-    """How a part's single files differ from its class, beyond what diffusers' renaming tables cover.
+    """Describes how to fit a single-file checkpoint to a part's network class, where diffusers' renaming of keys is not enough.
 
-    - `reshape` adapts a network without weights to the shapes in the file.
-    - `rename` takes that network, the file's tensors and its path, and returns the tensors to load. It may raise CheckpointError.
+    - `reshape(network, shapes)` adapts the network, which has no weights yet, to the shapes in the file.
+    - `rename(network, tensors, file)` returns the file's tensors as the network loads them. It may raise CheckpointError.
     - `unused` is a regex for the names of tensors to ignore.
     """
 
@@ -48,14 +50,17 @@ class FileAdapter:
 
 @dataclass(frozen=True)
 class QuantizedSize:
-    """A weight that stays quantized: its number of elements, and its size in bytes including scales."""
+    """The size of a weight that stays quantized."""
 
-    numbers: int
-    size: int
+    numbers: int  # the number of elements
+    size: int  # in bytes, including the scales
 
 
 def select_keys(header: Header, part: str, form: FileAdapter | None = None) -> dict[str, str]:
-    """Map the name of each weight and scale within a part, such as `vae`, to its key in the file."""
+    """Return the file's key for each tensor of a part, by the tensor's name within that part.
+
+    For the part `vae`, an entry could be {"decoder.conv_in.weight": "vae.decoder.conv_in.weight"}.
+    """
     prefix = VAE_PREFIX if part == "vae" else TRANSFORMER_PREFIX
     keys = [key for key in header if not IGNORED_TENSORS.search(key) and not OTHER_NETWORKS.search(key)]
     prefixed = [key for key in keys if key.startswith(prefix)]
