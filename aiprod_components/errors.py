@@ -12,7 +12,7 @@ from typing import Self, TypedDict, Unpack
 
 
 def shown(value: object) -> str:
-    """Format a value that a client has sent for an error message: quoted, and cut to 80 characters."""
+    """Format a client's value so that an error message can show it: quoted, and cut to 80 characters."""
     text = repr(value)
     return text if len(text) <= 80 else text[:77] + "..."
 
@@ -43,13 +43,14 @@ class _Parts(TypedDict, total=False):
 
 
 class AiprodError(Exception):
-    """The root of all errors. Code that needs a part of the message reads the attribute, and never cuts the text.
+    """The root of all errors. To get a part of the message, read one of these attributes instead of parsing the text.
 
     Attributes:
       code: A name for programs, which never changes.
       message: What users see: the problem, then the hint.
       problem: What is wrong. Without a `hint`, it may end with the fix.
-      predicate: The problem without its subject, if the error was made by `about`; else the whole problem.
+      predicate: The problem without the field's name: "is empty" for `about("image", "is empty")`. For an error that
+        was not made by `about`, it is the whole problem.
       hint: How to fix it.
       field: The field of the request that is invalid, if any.
       subcode: Which of the errors with this code it is, where a client needs to know.

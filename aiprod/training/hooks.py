@@ -1,4 +1,7 @@
-"""Look up a model family's training hooks: the functions by which its architecture tells the trainer how to train it."""
+"""Look up a model family's training hooks.
+
+The hooks are the functions and settings that the trainer needs for one architecture, such as how to load its denoiser.
+"""
 
 from collections.abc import Sequence
 
@@ -11,7 +14,7 @@ from aiprod_components.families.training import Training
 def hooks_of(family: Family) -> Training[Family]:
     """Return a family's training hooks. Raises InvalidRequestError, listing the trainable models, if the family cannot be trained."""
     hooks = None if family.architecture.training is None else family.architecture.training.load()
-    error = hooks and hooks.find_error(family)
+    error = hooks and hooks.find_error(family)  # why this family cannot be trained although its architecture can, or None
     if hooks is None or error:
         reason = f": {error}" if error else ""
         raise InvalidRequestError(f"{family.name} can be served but not trained here{reason}; {trainable_models_hint()}", field="model")
@@ -20,13 +23,17 @@ def hooks_of(family: Family) -> Training[Family]:
 
 def trainable_models_hint() -> str:
     """Return the hint for error messages that lists the trainable models."""
+    # An architecture has built-in families (`names`), and may list further models that it can train (`trainable_models`).
     names = (name for each in ARCHITECTURES.values() if each.training for name in (*each.names, *each.trainable_models))
     return f"choose --model from {', '.join(names)}"
 
 
 def layer_pattern(groups: Sequence[str], family: Family) -> str:
-    """Return one regex that matches the layers of all these named groups. Raises InvalidRequestError for an unknown group."""
-    layers = hooks_of(family).layers
+    """Return one regex that matches the names of all layers in these groups. Raises InvalidRequestError for an unknown group.
+
+    An architecture sorts its layers into named groups, from which the user chooses the layers to train.
+    """
+    layers = hooks_of(family).layers  # the regex of each group, by the group's name
     if unknown := next((group for group in groups if group not in layers), None):
         raise InvalidRequestError(f"layers has {unknown!r}, which this model lacks; there are {', '.join(layers)}", field="layers")
     return "|".join(f"({layers[group]})" for group in groups)

@@ -4,10 +4,11 @@ A call is a frozen dataclass that names a stage, holds its inputs, and estimates
 `EncodePrompt`, `Denoise`, `Upsample`, `Refine` and `DecodeVideo`, in this order. The modules group the calls:
 
 - `prompts`: rewrite and encode prompts.
-- `encoding`: turn images, videos, motion tracks and audio into latents. These are pinned in `Denoise` and `Refine`,
-  guide them, start the next clip of a long video, or are trained on.
-- `denoising`: sample latents with our samplers (`Denoise`) or the model's own (`Sample`), pause for a draft, choose the
-  best draft, upsample and refine.
+- `encoding`: turn images, videos, motion tracks and audio into latents. `Denoise` and `Refine` can hold such latents
+  fixed in the video (`Pin`), or see them as a reference (`Guide`). Latents also start the next clip of a long video,
+  and serve as training data.
+- `denoising`: sample latents, with our samplers (`Denoise`) or with the model's own (`Sample`). Further calls pause for
+  a draft, choose the best draft, upsample and refine.
 - `decoding`: turn latents into frames, audio and files. `DecodeTiny` is faster than `DecodeVideo`, with less detail.
 - `flow`: estimate and draw optical flow.
 - `stream`: encode one chunk of a long video for playback.

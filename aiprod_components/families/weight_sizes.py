@@ -19,12 +19,13 @@ class StageNetwork:
     name: str
 
     def equals(self, other: object, *, is_exact: bool) -> bool:
-        """Return whether this and `other` can use the same loaded network. With `is_exact`, every byte of their files
-        is compared.
+        """Return whether this network and `other` are so alike that one loaded copy can serve both stages.
+
+        Weight files are compared by sampled blocks, or byte for byte if `is_exact` is set.
         """
         if not isinstance(other, StageNetwork) or self.name != other.name or self._sharing_key() != other._sharing_key():
             return False
-        if is_exact and other.family.seen_files.find_changed():  # its files have changed since it was loaded
+        if is_exact and other.family.seen_files.find_changed():  # the files of `other` have changed since it was loaded
             return False
         if self._origin() == other._origin():
             return True
@@ -33,6 +34,7 @@ class StageNetwork:
     def _sharing_key(self) -> object:
         """Return what must be equal, besides the weights, for two stages to share a loaded network."""
         architecture = self.family.architecture
+        # How the stage changes the network after loading it, for example by fusing a LoRA into it.
         modification = architecture.stages[self.stage].modification(self.family)
         return architecture.name, modification, self.family.options.of_network(self.name)
 
@@ -46,8 +48,8 @@ class StageNetwork:
 
     def resident_bytes(self) -> float:
         """Estimate the bytes of this network that are on the GPU, with the family's precision and offloading."""
-        if (quantized := self.family.quantized_bytes(self.name)) is not None:  # the same in every precision
-            return quantized * resident_fractions(self.family).get(self.stage, 1)
+        if (quantized := self.family.quantized_bytes(self.name)) is not None:  # `precision` does not change this size
+            return quantized * resident_fractions(self.family).get(self.stage, 1)  # a stage without offloading is all on the GPU
         return self.weight_bytes() * _resident_factor(self.family, self.stage)
 
 

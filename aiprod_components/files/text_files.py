@@ -21,7 +21,10 @@ SAVE_AS_UTF8 = "save it as UTF-8"
 
 
 def read_text(path: str | Path, *, refuse: ErrorType = InvalidRequestError) -> str:
-    """Return the text of a file for which no `--encoding` exists, such as a config. Raises `refuse`."""
+    """Return the text of a file whose encoding the user cannot choose, such as a config.
+
+    `refuse` is the type of the error that is raised if the file cannot be read or decoded.
+    """
     data = _read_bytes(path, refuse)
     try:
         return _decode(data, marked_encoding(data) or "utf-8")
@@ -32,8 +35,8 @@ def read_text(path: str | Path, *, refuse: ErrorType = InvalidRequestError) -> s
 def read_user_text(path: str | Path, *, encoding: str | None) -> str:
     """Return the text of prompts, captions or a table. Raises InvalidRequestError, or its subclass EncodingError.
 
-    `encoding` applies only to a file that is not valid UTF-8. One folder may mix both kinds, because `aiprod data caption`
-    writes UTF-8 captions among the user's own.
+    `encoding` is the user's `--encoding`. It applies only to a file that is not valid UTF-8, because one folder may mix
+    encodings: `aiprod data caption` writes UTF-8 captions next to the user's own.
     """
     data = _read_bytes(path, InvalidRequestError)
     if kind := next((kind for begin, kind in BINARY_FORMATS.items() if data.startswith(begin)), None):

@@ -1,8 +1,11 @@
 """Publish the LoRAs that `aiprod train` has finished, so that every server on this machine finds them at once.
 
-Each is copied to the user's data folder as NAME@HASH.safetensors, which is called a version. Plans use that full
-name, so a video that was planned with an older version still gets that version. There is one subfolder for each of a
-family's `lora_keys`: its name, and a hash of where its weights come from.
+A LoRA is copied to `loras/KEY/NAME@HASH.safetensors` in the user's data folder. Such a copy is called a version, and
+HASH is the hash of its content. Plans refer to NAME@HASH, so a video that was planned with an older version still gets
+that version.
+
+KEY says which model the LoRA is for. It is the model's name, or a hash that identifies the model's weights. A family
+lists its keys in `lora_keys`.
 """
 
 import hashlib
@@ -20,7 +23,7 @@ from aiprod_components.files.private_files import make_private_folder
 from aiprod_components.files.user_files import replacing, write_file
 
 HASH_DIGITS = 12  # hex digits of HASH
-OWNER_FILE_ENDING = ".run"  # ending of the file NAME.run, which records the folder of the training run that owns NAME
+OWNER_FILE_ENDING = ".run"  # the file NAME.run records the folder of the training run that published NAME, its "owner"
 RETENTION_SECONDS = 24 * 3600  # how long a replaced version stays, for videos that were planned with it
 
 
@@ -32,14 +35,14 @@ class LoraRun(NamedTuple):
 
     @property
     def halves(self) -> tuple[str, ...]:
-        """The names of its two LoRAs, if it trains a high-noise and a low-noise one."""
+        """The names that the run's two LoRAs have if the model has a high-noise and a low-noise transformer."""
         return f"{self.name}_high_noise", f"{self.name}_low_noise"
 
 
 def find_run(folder: Path) -> LoraRun | None:
     """Return the training run that `folder` belongs to, or None.
 
-    `folder` may be the run's own, its `checkpoints`, or one checkpoint.
+    `folder` may be the run's folder, its subfolder `checkpoints`, or one checkpoint in that subfolder.
     """
     above_checkpoints = [each.parent for each in (folder, folder.parent) if each.name == "checkpoints"]
     for path in (folder, *above_checkpoints):
@@ -49,12 +52,18 @@ def find_run(folder: Path) -> LoraRun | None:
 
 
 def key_of_weights(identity: str) -> str:
-    """Return the subfolder's name for the weights from `identity`, a repository or a path. The @ keeps it apart from model names."""
+    """Return the KEY for a model's weights. The leading @ distinguishes it from a model's name.
+
+    `identity` is any text that identifies the weights, such as their repository or their path.
+    """
     return f"@{hashlib.sha256(os.fsencode(identity)).hexdigest()[:HASH_DIGITS]}"
 
 
 def publish(file: Path, *, family: str, run: Path | None = None) -> None:
-    """Copy a LoRA to where running servers find it. `family` is one of the `lora_keys`; `run` becomes the owner of the LoRA's name."""
+    """Copy a LoRA to where running servers find it.
+
+    `family` is the KEY to publish it under. The training run in the folder `run` is recorded as the owner of the LoRA's NAME.
+    """
     folder = _folder_of(family)
     for each in (folder.parents[1], folder.parent, folder):  # from the data folder down
         make_private_folder(each)

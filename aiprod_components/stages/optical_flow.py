@@ -1,8 +1,11 @@
 """Estimate optical flow with RAFT, and render it as frames. Long clips are processed a few frame pairs at a time.
 
-RAFT compares every position with every other one, so large frames do not fit in memory. With torchvision's weights, frames
-are cut into overlapping tiles, and the flow is not refined. With AIPROD's own small network, frames are downscaled instead,
-which also shortens fast motion enough for that network; its flow is then refined at each scale up to the full resolution.
+RAFT compares every position of a frame with every position of the next, so large frames do not fit in memory.
+The remedy depends on the network:
+
+- With torchvision's weights, frames are cut into overlapping tiles.
+- With AIPROD's own small network, frames are downscaled. That also shortens fast motion enough for this network. A classical
+  method (`refine_flow`) then refines the network's flow at each scale, up to the full resolution.
 """
 
 import hashlib
@@ -35,26 +38,28 @@ from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.tensors import OpticalFlow
 from aiprod_components.values import Video
 
-# A tile's max side and its overlap, in feature-map positions of `STRIDE` pixels each.
+# A tile's max side and its overlap. Both count positions of RAFT's feature map; a position is `STRIDE` pixels wide.
 LARGEST_TILE = 64
 OVERLAP = 16
-MATCHES_AT_ONCE = LARGEST_TILE**4  # max entries of the correlation volumes in one batch; this is what one largest tile needs
+# The max number of comparisons in one batch. The largest tile needs this many: it has side**2 positions, and each is
+# compared with side**2 positions.
+MATCHES_AT_ONCE = LARGEST_TILE**4
 MATCHED_PIXELS = 384**2  # frames are downscaled to at most this many pixels for AIPROD's own network
-OWN_UPDATES = 6  # RAFT iterations of AIPROD's own network; more gain nothing over the refinement
-HALVINGS = 3  # refinement begins at frames that are halved this many times
+OWN_UPDATES = 6  # RAFT iterations of AIPROD's own network; more iterations do not improve the refined flow
+HALVINGS = 3  # `refine_flow` starts at a coarse scale: the network's input frames, halved this many times
 PAIRS_AT_ONCE = 16  # max pairs of frames in one batch
 # The slices of a clip that are the source and the target frames: for forward flow, then for backward flow.
 FRAME_PAIR_SLICES = ((slice(None, -1), slice(1, None)), (slice(1, None), slice(None, -1)))
 DRAWN_AT_ONCE = 16  # frames that are rendered at a time
-# A pixel is occluded if forward plus backward flow misses its starting point by more than an absolute and a relative
-# tolerance (Sundaram et al. 2010).
+# Following the forward flow and then the backward flow should lead back to the same pixel. If it misses by more than an
+# absolute plus a relative tolerance, the pixel is occluded (Sundaram et al. 2010).
 OCCLUSION_TOLERANCE = 0.5
 RELATIVE_OCCLUSION_TOLERANCE = 0.01
 
 
 @dataclass(frozen=True)
 class PreparedClip:
-    """An `EstimateFlow` whose frames have been read."""
+    """An `EstimateFlow` call whose frames have been read."""
 
     frames: UInt8[Tensor, "1 T H W 3"]
     both_ways: bool  # whether backward flow is estimated too

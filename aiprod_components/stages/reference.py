@@ -1,6 +1,10 @@
-"""Produce the conditioning frames for the VAE encoder: read a video and apply controls (edges, depth, pose), or draw tracks or motion.
+"""Produce the frames that guide a video's generation, ready for the VAE encoder.
 
-`prepare_frames` does the work that needs only the CPU. `apply_estimators` then runs the controls that need a network on the device.
+The frames are read from the user's video, or drawn from motion tracks or optical flow. They may then pass through
+controls. A control is a filter that turns frames into, for example, their edges, depth maps or pose skeletons.
+
+`prepare_frames` does the work that needs only the CPU. `apply_estimators` then applies, on the device, the controls that
+need a network (an estimator).
 """
 
 from dataclasses import dataclass
@@ -35,27 +39,28 @@ from aiprod_components.stages.base import Progress
 from aiprod_components.tensors import Frames
 from aiprod_components.values import Footage, Video, VideoShape
 
-FramesCall = EncodeFootage | EncodeTracks | EncodeFlow | EncodeMoved | EncodeFrames
+FramesCall = EncodeFootage | EncodeTracks | EncodeFlow | EncodeMoved | EncodeFrames  # the calls whose frames are made here
 Pixels = UInt8[Tensor, "1 T H W 3"]
 
 
 @dataclass(frozen=True)
 class PreparedFrames:
-    """Frames in RAM, and the `controls` that must still be applied to them, in order. The first of these needs a network."""
+    """Frames in RAM, and the controls that must still be applied to them."""
 
     pixels: Pixels
-    controls: tuple[str, ...] = ()
+    controls: tuple[str, ...] = ()  # in order, starting with the call's first control that needs a network
 
 
 def count_frame_bytes(call: FramesCall | EstimateFlow) -> int:
     """Return the bytes of the frames that must be read or drawn for a call."""
-    if isinstance(call, EncodeFrames):
+    if isinstance(call, EncodeFrames):  # this call already holds its frames
         return 0
-    return 3 * (call.height * call.width if isinstance(call, EncodeMoved) else call.video.pixels)
+    pixel_count = call.height * call.width if isinstance(call, EncodeMoved) else call.video.pixels  # `EncodeMoved` has one image
+    return 3 * pixel_count  # one byte each for red, green and blue
 
 
 def video_of(call: Any) -> VideoShape:
-    """Return the shape that a call gives to the VAE encoder: that of its video, or a single frame for an image."""
+    """Return the shape of the frames that a call gives to the VAE encoder. An image counts as one frame at 1 fps."""
     return call.video if hasattr(call, "video") else VideoShape(1, call.height, call.width, 1.0)
 
 
@@ -64,7 +69,7 @@ def prepare_frames(call: FramesCall, progress: Progress, *, family: Family) -> P
     frames = _read_or_draw(call, progress)
     if not isinstance(call, EncodeFootage | EncodeFlow) or not call.control:
         return PreparedFrames(frames)
-    # A call may chain several controls. Those before the first that needs a network are applied here.
+    # A call may chain several controls. Apply them in order, and stop before the first control that needs a network.
     controls = tuple(call.control.split(LIST_SEPARATOR))
     on_host = list(takewhile(lambda name: not _needs_estimator(name, family), controls))
     for name in on_host:

@@ -1,18 +1,20 @@
 """Divide a fixed number of GPUs among deployments, according to each one's seconds of pending work.
 
+Work is either due or deferred. An interactive job's work is due. A batch's work is deferred while its deadline is far away.
 The rules, in this order:
 
 1. Each deployment that some job needs has at least one replica.
 2. No GPU is left empty.
 3. A GPU moves to the deployment that would finish last, if there is enough work to make up for a new replica's start time.
-4. GPUs that no interactive or due job needs go to the work of batches that is not due yet.
+4. GPUs that no due work needs go to deferred work.
 """
 
 import math
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 
-# A GPU moves only if the work lasts this many times a replica's start time: once to start, and as long again at work.
+# A GPU moves to a deployment only if that deployment's work would still last this many times a replica's start time.
+# With 2, the new replica works for at least as long as it took to start.
 PAYBACK_STARTS = 2
 
 ReplicaCounts = dict[str, int]  # replicas by deployment
@@ -26,9 +28,9 @@ class Bid:
     ready         its replicas that are serving
     min_replicas  the lower limit of its replica count
     max_replicas  the upper limit of its replica count
-    useful        the number of replicas that its jobs can keep busy, given the limits of their other stages
+    useful        the most replicas that it can keep busy; the other stages of its jobs may be too slow to feed more
     seconds       seconds of work that is due
-    deferred      seconds of work that batches need later
+    deferred      seconds of work that can wait
     is_idle       whether no job has needed it recently
     """
 
@@ -47,14 +49,15 @@ def divide(gpus: int, bids: Mapping[str, Bid], counts: ReplicaCounts, *, start: 
 
     A replica takes `start` seconds to start.
     """
-    # First divide the GPUs by the work that is due.
-    due = _Division(gpus, bids, start)
-    counts = due.fill(due.bound(counts))
-    counts = due.balance(counts, givers=bids.keys())
+    # First divide the GPUs by the work that is due: apply the replica limits, hand out the empty GPUs, and then move GPUs.
+    by_due_work = _Division(gpus, bids, start)
+    counts = by_due_work.fill(by_due_work.bound(counts))
+    counts = by_due_work.balance(counts, givers=bids.keys())
     # Then count the deferred work too, but take GPUs only from idle deployments.
-    whole = {name: replace(bid, seconds=bid.seconds + bid.deferred) for name, bid in bids.items()}
+    bids_with_deferred = {name: replace(bid, seconds=bid.seconds + bid.deferred) for name, bid in bids.items()}
     idle = [name for name, bid in bids.items() if bid.is_idle]
-    return due.fill(_Division(gpus, whole, start).balance(counts, givers=idle))
+    by_all_work = _Division(gpus, bids_with_deferred, start)
+    return by_due_work.fill(by_all_work.balance(counts, givers=idle))
 
 
 @dataclass(frozen=True)

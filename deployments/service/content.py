@@ -39,7 +39,10 @@ class Content:
     data: bytes | None = None  # a preview's bytes, read at once because its file may be overwritten at any moment
 
     def large_range(self, start: int, end: int) -> FileRange | None:
-        """Return the range if it is large: the front, our layer in Serve's proxy, then sends it. None means that the ingress does."""
+        """Return the byte range if it is large enough for Serve's proxy to send it, or None if the ingress sends it.
+
+        Our code in the proxy (`deployments/api/front/`) reads large downloads straight from the artifact store.
+        """
         file = FileRange(self.key, start, end)
         return file if self.data is None and file.is_large else None
 
@@ -53,7 +56,7 @@ class Content:
 
 
 def find_content(job: Job, variant: str, storage: Storage, must_be_checked: bool) -> Content:
-    """Find one of a job's files. `must_be_checked` says that only frames which passed moderation may be shown.
+    """Find one of a job's files. With `must_be_checked`, only frames that have passed moderation may be shown.
 
     Raises InvalidRequestError for an unknown variant, ConflictError if the file does not exist yet or may not be shown,
     and NotFoundError if it is gone.

@@ -1,4 +1,4 @@
-"""Load a stored job's request, and add the operator's moderation checks to a request's plan."""
+"""Help to plan a job: add moderation steps to its plan, and load its stored request."""
 
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines.features.moderation import with_moderation_checks
@@ -20,7 +20,11 @@ def add_moderation_steps(plan: Plan, request: VideoRequest, *, args: ApiArgs) ->
 
 
 def load_job_request(job: Job, *, family: Family, storage: Storage, charge: ChargeBytes | None = None) -> VideoRequest:
-    """Rebuild a job's request from its row and its stored uploads. `charge` adds their bytes to the upload budget."""
+    """Rebuild a job's request from its row in the database and its stored uploads.
+
+    `charge` is called with the size of each upload before the upload is read. `charge` raises an error if the process
+    would hold too many bytes of uploads in memory (`upload_budget.py`).
+    """
 
     def read(digest: str) -> bytes:
         return read_counted(upload_key(job.id, digest), storage, charge)
@@ -29,7 +33,7 @@ def load_job_request(job: Job, *, family: Family, storage: Storage, charge: Char
 
 
 def read_counted(key: str, storage: Storage, charge: ChargeBytes | None) -> bytes:
-    """Read a stored file, after counting its size towards the upload budget. Raises MissingArtifactError."""
+    """Pass a stored file's size to `charge`, and then read the file. Raises MissingArtifactError."""
     if charge is not None and (stat := storage.artifacts.stat(key)) is not None:
         charge(stat.size)
     return storage.artifacts.get(key)

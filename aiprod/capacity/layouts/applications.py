@@ -3,7 +3,7 @@
 Ray puts a fractional GPU request on the fullest GPU that can take it. So fractions alone cannot say which stages
 share a GPU, and the config says it in other ways:
 
-- In a cluster, each node has one GPU, and at most one replica of a deployment.
+- In a cluster, each node has one GPU, and runs at most one replica of each deployment.
 - On one machine, a deployment lists its GPUs in an environment variable (`deployments/replica/gpu/choice.py`).
 - Ray chooses the GPUs of a multi-GPU replica, and reserves them whole. So a stage that shares those GPUs requests
   no GPU from Ray, and lists them in that variable.
@@ -25,10 +25,12 @@ from deployments.replica.gpu.choice import GPUS, KEEP_VISIBLE, VAE_MEMORY
 Options = dict[str, Any]  # a part of a Serve config, such as an application or a deployment
 
 REPLICA_CPUS = 0.02  # `num_cpus` of a replica; Ray does not enforce it, and a small value lets the replica start on any node
-MAIN_REPLICA_FRACTION = 0.9  # on a shared GPU, one replica requests this fraction, so that Ray gives that GPU to no other large request
-# `min_ranks` of a multi-GPU replica: a video may get a single GPU, so memory is planned for a whole video on each.
+# On a shared GPU, one replica requests this fraction, nearly the whole GPU.
+# Then Ray puts no other large request there.
+MAIN_REPLICA_FRACTION = 0.9
+# The fewest ranks that a multi-GPU replica may give to one video. With 1, each GPU needs the memory for a whole video.
 MIN_RANKS = 1
-# The autoscaler aims to finish all pending work in this time; long, since a new replica needs a node and weights.
+# The autoscaler aims to finish all pending work in this time. It is long, because a new replica needs a node and its weights.
 HORIZON_SECONDS = 300
 START_SECONDS = 60  # assumed start time of a replica, before loading its weights
 READ_SPEED = 250e6  # bytes a second, assumed for weights on a network volume
@@ -39,18 +41,22 @@ NO_DELAYS = dict.fromkeys(DELAYS, 0)
 def cpu_application(args: Mapping[str, Any], stages: Sequence[str], *, threads: int) -> Options:
     """Return a family's application with one replica of each stage, and no GPU. `args` are the family's args."""
     deployments = [{"name": stage, "num_replicas": 1, **_on_cpu(threads)} for stage in stages]
-    return _application(args["name"], FAMILY_BUILDER, args, [*deployments, _root(None)])
+    root = _root(None)  # the deployment for callers with a Serve handle; None lets it run in any pool
+    return _application(args["name"], FAMILY_BUILDER, args, [*deployments, root])
 
 
 def machine_applications(layout: Layout, gpus: Sequence[int], *, threads: int) -> list[Options]:
-    """Return applications with fixed replica counts. `gpus` maps the layout's GPU indices to the machine's."""
-    placed = [each for each in layout.deployments if each.replicas]
-    are_whole = all(each.gpus == 1 for each in placed)
-    # The layout uses all GPUs, and they are of one kind.
-    are_alike = len(layout.pools) == 1 and layout.pools[0].max_gpus == len(gpus)
-    # Deployments list their GPUs unless Ray's own choice is as good: with one GPU, or with equal GPUs that are not
-    # shared. With multi-GPU replicas, only the stages beside them do (`positions`).
-    must_list_gpus = len(gpus) > 1 and not (are_whole and are_alike) and not layout.has_groups
+    """Return the applications for one machine, with fixed replica counts.
+
+    `gpus[i]` is the machine's index of the layout's GPU number i.
+    """
+    placed = [each for each in layout.deployments if each.replicas]  # the deployments that run on a GPU
+    no_gpu_is_shared = all(each.gpus == 1 for each in placed)
+    uses_all_gpus_of_one_kind = len(layout.pools) == 1 and layout.pools[0].max_gpus == len(gpus)
+    # Ray may choose the GPUs itself if there is only one, or if they are interchangeable and not shared.
+    # It also chooses them if the layout has multi-GPU replicas (`has_groups`). Then only the stages that share the GPUs of
+    # such a replica list their GPUs. These stages have `positions`.
+    must_list_gpus = len(gpus) > 1 and not (no_gpu_is_shared and uses_all_gpus_of_one_kind) and not layout.has_groups
     fractions = _requested_fractions(placed) if must_list_gpus else {}
     options: dict[str, Options] = {}
     for each in layout.deployments:

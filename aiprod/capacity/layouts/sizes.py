@@ -1,4 +1,7 @@
-"""Turn the chosen assignment of processes to GPUs into a `Layout`: deployments, node sizes, throughput and utilization."""
+"""Turn the planner's chosen assignment of processes to GPUs into a `Layout`.
+
+The layout has the deployments, the sizes of the nodes, and the expected throughput and GPU utilization.
+"""
 
 import math
 from collections import Counter
@@ -16,12 +19,14 @@ from aiprod.capacity.pools import Pool
 from aiprod_components.devices.vae_memory import ALLOCATOR_OVERHEAD, CUDA_CONTEXT_GB
 from deployments.config.defaults import MAX_BATCH_SIZE
 
-RAY_UNITS = 10_000  # Ray counts a GPU in this many units
-# `num_gpus` of the replicas that autoscaling exchanges for each other on a GPU. It is above half, so that Ray never
-# puts two of them on one GPU.
+RAY_UNITS = 10_000  # Ray counts GPU requests in ten-thousandths of a GPU
+# Some deployments take turns on a GPU: the autoscaler stops a replica of one, and starts a replica of another.
+# This is their `num_gpus`. It is above half, so that Ray never puts two such replicas on one GPU.
 SWAPPING_FRACTION = 0.6
-BATCH_SLOTS = MAX_BATCH_SIZE + 2  # job slots for a full batch, plus one job that is being encoded and one that is being decoded
-# Texts for `Layout.limit`, which says why a layout with multi-GPU replicas leaves GPU time unused.
+# The min number of jobs in progress (slots): enough for a full batch in the denoiser, one job before it and one after it.
+BATCH_SLOTS = MAX_BATCH_SIZE + 2
+# Two reasons why a layout with multi-GPU replicas leaves GPU time unused, as shown to users in `Layout.limit`.
+# The second is given if the bottleneck is a process that several stages share.
 GROUPS_LIMIT = "the groups of ranks, which divide the GPUs in larger parts than single replicas"
 SHARED_GROUP_LIMIT = "the ranks' exchanges, and the stages that use no ranks"
 
@@ -33,26 +38,33 @@ def size_layout(
     supplies: Sequence[GPUSupply],
     machine: Machine | None,
 ) -> Layout:
-    """Build the layout for the steady state `full`, with one variant (set of memory-saving options) for each model.
+    """Build the layout for the chosen assignment.
 
-    In `full`, light stages still have a replica on every GPU that may get one. The replicas that they do not need
-    are removed first.
+    models    the costs of the models to serve
+    variants  the memory-saving options that were chosen, one set for each model
+    full      the assignment and its throughput, with every stage still on every GPU that may run it
+    supplies  the available GPUs
+    machine   the one machine to plan for, or None for a cluster
+
+    Stages with little work need fewer replicas than they have in `full`. Their surplus replicas are removed first.
     """
     steady_state = remove_surplus_replicas(full)
-    host_seconds = sum(each.host_seconds for each in steady_state.seconds)  # CPU seconds to encode one video
+    # The CPU seconds to encode one video. The keys of `steady_state.seconds` are the processes.
+    host_seconds = sum(each.host_seconds for each in steady_state.seconds)
     cores = _given_cores(steady_state) if machine is None else machine.cores  # the cores available for encoding
     period = max(steady_state.period, host_seconds / cores)  # seconds between two videos, limited by the GPUs or by encoding
     total_speed = sum(each.count * each.speed for each in supplies)
     gpu_bound_utilization = steady_state.computing / total_speed  # GPU utilization, if encoding keeps up
-    use = gpu_bound_utilization * steady_state.period / period  # the actual GPU utilization
-    needed_cores = host_seconds / steady_state.period
-    has_groups = any(each.ranks > 1 for each in steady_state.seconds)
+    utilization = gpu_bound_utilization * steady_state.period / period  # lower if the GPUs wait for encoding
+    needed_cores = host_seconds / steady_state.period  # the cores with which encoding keeps up
+    has_groups = any(each.ranks > 1 for each in steady_state.seconds)  # whether any replica spans several GPUs
     group_limit = SHARED_GROUP_LIMIT if steady_state.bottleneck.is_shared else GROUPS_LIMIT
-    # If the utilization is below the goal, give the reasons: groups of ranks or GPU memory, and too few cores.
+    # If the utilization is below the target, collect the reasons. The GPUs may idle because of multi-GPU replicas or
+    # else for lack of GPU memory. They may also wait for encoding.
     limits: list[str] = []
     if gpu_bound_utilization < TARGET_GPU_UTILIZATION:
         limits.append(group_limit if has_groups else _memory_limit(steady_state, supplies, machine))
-    if use < min(TARGET_GPU_UTILIZATION, gpu_bound_utilization) and period > steady_state.period:
+    if utilization < min(TARGET_GPU_UTILIZATION, gpu_bound_utilization) and period > steady_state.period:
         limits.append(f"the host: encoding needs {needed_cores:.1f} cores, and has {cores:g}")
 
     model_variants = list(zip(models, variants, strict=True))
@@ -75,7 +87,7 @@ def size_layout(
         unused=_unused(steady_state, supplies),
         deployments=tuple(deployments),
         videos_per_hour=3600 / period,
-        use=use,
+        use=utilization,
         bottleneck=HOST_BOTTLENECK if period > steady_state.period else _slowest_stage(steady_state),
         limit="; ".join(limits) or None,
         moves=any(each.moves_on(assignment.supply.gpu_kind) for assignment in steady_state.assignments for each in assignment.processes),

@@ -2,7 +2,9 @@
 
 The router sends a call to the replica with the least work, regardless of what else runs on that replica's GPU. So a
 deployment's work is assumed to spread over its GPUs in proportion to their speed.
-Processes on one GPU get equal time slices: while one process computes for a second, each other process takes at most a second.
+
+Processes on one GPU get equal time slices. So one second of a process's work is delayed by at most one second for each
+other process on that GPU.
 """
 
 import math
@@ -24,15 +26,15 @@ class GPUSupply:
     pool: Pool
     gpu_kind: GPUKind
     count: int
-    speed: float  # the videos a second that one of these GPUs would make if it had unlimited memory
+    speed: float  # the videos per second that one such GPU would make alone, if all stages fitted in its memory
 
 
 @dataclass(frozen=True)
 class Assignment:
     """Assigns the same `processes` to each of `count` GPUs from one supply. A list of assignments is an "arrangement".
 
-    `pool` is the name of the pool that the layout plans for these GPUs.
-    On a node with a multi-GPU replica, `positions` says which of the node's GPUs these are.
+    `pool` names the pool that these GPUs belong to in the planned layout. It may differ from the user's pool in `supply`.
+    `positions` is set only on nodes with a multi-GPU replica. It has the indices of these GPUs within their node.
     """
 
     supply: GPUSupply
@@ -44,12 +46,12 @@ class Assignment:
 
 @dataclass(frozen=True)
 class SteadyState:
-    """The steady state of an arrangement (`assignments`), which finishes one video every `period` seconds.
+    """Describes how an arrangement (`assignments`) performs under full load. It finishes one video every `period` seconds.
 
-    budgets     the bytes of working memory, beyond its weights, that a process may use on each of its GPUs
-    seconds     the GPU time that each replica of a process takes in one `period`
+    budgets     by process: the bytes of working memory, beyond its weights, that it may use on each of its GPUs
+    seconds     by process: the GPU time that each of its replicas takes in one `period`
     bottleneck  the process that limits the throughput
-    computing   the sum of all GPUs' speeds, each weighted by its utilization
+    computing   the GPU capacity in use: the sum over all GPUs of `GPUSupply.speed` times the GPU's utilization
     """
 
     assignments: Sequence[Assignment]

@@ -1,4 +1,4 @@
-"""Build the queueing model for a capacity plan from the traffic, the model families, the stage times and the pools."""
+"""Build the queueing model that the capacity planner simulates, to find how many replicas each stage needs."""
 
 import math
 from collections.abc import Mapping, Sequence
@@ -19,14 +19,14 @@ from aiprod_components.stage_table import STAGES
 from deployments.config.defaults import MAX_BATCH_SIZE
 from deployments.jobs.work import Graph, Task, graph_of
 
-Deployment = tuple[str, str]  # family, stage
+Deployment = tuple[str, str]  # the names of a family and of one of its stages
 
 
 @dataclass(frozen=True)
 class ReplicaLimits:
     """Holds a stage's limits from the serve config. None means the default."""
 
-    accepts: int | None = None  # `max_ongoing_requests`
+    accepts: int | None = None  # the max calls that a replica accepts at once (Serve's `max_ongoing_requests`)
     batch: int | None = None  # the max batch size
 
 
@@ -34,8 +34,15 @@ class ReplicaLimits:
 class Scenario:
     """Holds everything that a simulation depends on, except the numbers of replicas.
 
-    `slots` is the config's limit on a family's jobs in progress. It applies only if stages share a machine's cores.
-    Otherwise the simulation has no such limit, and the plan chooses the slots from its result.
+    traffic   the expected requests, in classes; a class is one request body and the times at which it arrives
+    families  the served models, by name
+    times     how long each stage takes for a call
+    pools     the hardware that each stage runs on
+    slots     the config's limit on a family's jobs in progress
+    limits    the limits of each deployment's replicas
+
+    `slots` applies only if stages share a machine's cores. Otherwise any number of jobs may be in progress, and the
+    capacity planner derives the limit from the simulation's result.
     """
 
     traffic: Traffic
@@ -56,8 +63,8 @@ class Scenario:
 
         Two optional stages are left out if no pool lists them:
 
-        - `audio_decoder`: families whose audio is optional are planned without audio, which takes little time beside the frames.
-        - `reward`: the denoiser is planned to choose between drafts itself, unless the config names a reward model.
+        - `audio_decoder`: families whose audio is optional are then planned without audio. Audio takes little time anyway.
+        - `reward`: the denoiser then chooses the best draft itself, unless the config names a reward model.
         """
         named = {stage for pool in self.pools.pools for stage in pool.stages}
         families = dict(self.families)

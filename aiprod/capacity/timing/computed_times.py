@@ -20,17 +20,19 @@ HOST_CORES = 8  # CPU cores assumed per GPU; calls share them for encoding
 
 
 def with_estimated_times(times: Times, traffic: Traffic, families: Mapping[str, Family], pools: Pools) -> Times:
-    """Return `times`, completed with estimates for the stages that the traffic needs but that have no measured time.
+    """Return `times`, completed with estimates for the stages that have no measured time.
 
-    A stage that cannot be estimated stays missing. Raises InvalidRequestError if the server would refuse a class of the traffic.
+    `traffic` describes the expected requests. Only the stages that they need are estimated, and a stage that cannot be
+    estimated stays missing. Raises InvalidRequestError if the server would refuse one of these requests.
     """
-    # For each stage: its seconds on the GPU, and its seconds on the CPU, both by the call's units of work.
+    # For each stage, a table from the size of a call to its seconds: one for the GPU, and one for the CPU.
+    # A call's size is its estimated cost, in "units" of work (see `times.py`).
     gpu_times = defaultdict[Key, dict[float, float]](dict)
     host_times = defaultdict[Key, dict[float, float]](dict)
     for plan in plans_of(traffic, families):
         # Skip steps without work. In a model with two transformers, one of them may get no sampler step.
         tasks = {task.step: task for task in graph_of(plan).tasks if task.units}
-        # The steps that need an estimate, each with the GPU that it runs on.
+        # Find the steps that need an estimate. `_gpu_for` returns None if a step's time is measured, or its GPU is unknown.
         gpus = {task.step: _gpu_for(task.family, task.stage, times, pools) for task in tasks.values()}
         missing = {step: gpu for step, gpu in gpus.items() if gpu is not None}
         if not missing:
@@ -38,14 +40,15 @@ def with_estimated_times(times: Times, traffic: Traffic, families: Mapping[str, 
         from aiprod.capacity.rehearsal.runner import Rehearsal  # torch takes seconds to import
 
         family = families[plan.family]
-        passes = {step.name: plan.work_of(step).network_calls for step in plan.steps}
+        forward_passes = {step.name: plan.work_of(step).network_calls for step in plan.steps}
         try:
             steps = Rehearsal(family, plan).steps
         except AiprodError:
             continue  # this family cannot be rehearsed
         for name, gpu in missing.items():
             task = tasks[name]
-            streamed = streamed_bytes(family, task.stage, weights=steps[name].weights, passes=passes[name])
+            # Offloaded weights are copied to the GPU in every forward pass. The slower of computing and copying sets the time.
+            streamed = streamed_bytes(family, task.stage, weights=steps[name].weights, passes=forward_passes[name])
             seconds = max(steps[name].seconds(gpu), gpu.copy_seconds(streamed))
             # The simulation divides times by the pool's `speed`. This estimate is already for the pool's GPU, so cancel that out.
             gpu_times[task.family, task.stage][task.units] = seconds * pools.of(task.stage).speed

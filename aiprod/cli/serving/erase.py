@@ -43,7 +43,8 @@ def erase(
 
     erasure = Erasure(storage, tenant, users or ())
     found = erasure.survey()  # finds what would be erased, and changes nothing
-    counts = _count(found, keys=None if users else len(storage.keys.list(tenant)))
+    key_count = None if users else len(storage.keys.list(tenant))  # API keys are erased only with the whole tenant
+    counts = _count(found, keys=key_count)
     if as_json:
         print_json(counts)
     else:

@@ -28,7 +28,8 @@ from aiprod_components.families.base import Family
 from aiprod_components.stage_table import SAMPLING_STAGES
 from deployments.config.view import ServeConfig
 
-MIN_WORKING_BYTES = 4e9  # bytes beyond the weights that suffice for any model's smallest video: twice what LTX-2's takes
+# GPU memory beyond the weights that is enough for any model's smallest video. LTX-2's smallest video takes half of this.
+MIN_WORKING_BYTES = 4e9
 
 
 def check_memory(config: ServeConfig, families: Sequence[Family]) -> GPUKind | None:
@@ -46,10 +47,12 @@ def check_memory(config: ServeConfig, families: Sequence[Family]) -> GPUKind | N
         if family.name in sampling_families:
             generated_config.check_bfloat16(family, gpus)
     gpu = max(gpus, key=lambda gpu: gpu.memory_gb)
+    # These groups share a GPU wherever Ray places the replicas. Only stages with `is_certain` are counted: those that
+    # are not autoscaled and offload no weights.
     groups = certain_groups(placed, gpu_count=len(gpus))
-    # Also count the stages of multi-GPU replicas, where each rank's GPU holds several of them at once.
-    resident = [group for group in rank_groups(placed) if all(each.is_certain for each in group)]
-    fullest = max([*groups, *resident], key=lambda group: sum(each.weights for each in group), default=())
+    # Stages that share a multi-GPU process form a group too, because a rank's GPU holds their weights at once.
+    multi_gpu_groups = [group for group in rank_groups(placed) if all(each.is_certain for each in group)]
+    fullest = max([*groups, *multi_gpu_groups], key=lambda group: sum(each.weights for each in group), default=())
     if (size := sum(each.weights for each in fullest)) > gpu.memory_gb * 1e9:
         raise ServerError(
             f"{describe_group(fullest)}: {size / 1e9:.0f} GB of weights do not fit on {gpu.name} with {gpu.memory_gb:.0f} GB; "
@@ -57,11 +60,12 @@ def check_memory(config: ServeConfig, families: Sequence[Family]) -> GPUKind | N
         )
     if (minimum := ram_of(placed, gpu).min_bytes) > host_memory.total_bytes():
         raise ServerError(_ram_shortage(f"at least {format_bytes(minimum)}", families))
-    # Rehearse the groups that leave little memory for activations. The findings are the reasons why no video fits, by family.
+    # Rehearse the groups that leave little memory for activations.
     tight_groups = [group for group in groups if _max_weights(group, families) + MIN_WORKING_BYTES > gpu.memory_gb * 1e9]
     if tight_groups:
-        with start_rehearsal(REFUSALS, _rehearsal_inputs(config, tight_groups, gpu), is_urgent=True) as findings:
-            refusals = findings()
+        inputs = _rehearsal_inputs(config, tight_groups, gpu)
+        with start_rehearsal(REFUSALS, inputs, is_urgent=True) as wait_for_findings:
+            refusals = wait_for_findings()  # by family: the reasons why no video fits
         # The server starts if at least one family fits.
         if refusals and all(refusals.get(family.name) for family in families):
             raise ServerError("; ".join(dict.fromkeys(each for family in families for each in refusals[family.name])))

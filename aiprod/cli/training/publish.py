@@ -41,20 +41,20 @@ def publish(
     install_timeouts()
     api = HfApi(endpoint=hub)
     try:
-        done = upload(api, to, files, public=public, replace=replace)
+        uploaded = upload(api, to, files, public=public, replace=replace)
     except HfHubHTTPError as error:
         if error.response.status_code in UNAUTHORIZED_STATUSES:
             raise ConfigError(f"{hub} lets nobody write to {to} without a token for it; run `hf auth login`, or set HF_TOKEN") from error
         raise
     except HTTPError as error:
         raise UnavailableError(f"{hub} does not answer ({error}); try again, or name another one with --hub") from error
-    err.say(f"{', '.join(done.files)} are at {hub}/{to}")
-    if done.has_foreign_model_card:
+    err.say(f"{', '.join(uploaded.files)} are at {hub}/{to}")
+    if uploaded.has_foreign_model_card:
         warn(f"{to} keeps its own README.md, which may describe earlier weights; --replace uploads the new card")
-    if public and done.is_private:
+    if public and uploaded.is_private:
         warn(f"{to} was private, and stays so, since its history would be public too; change that at {hub}/{to}/settings")
-    record = {"url": f"{hub}/{to}", "commit_url": done.commit_url, "files": done.files, "private": done.is_private}
-    print_result(done.commit_url, record, as_json=as_json)
+    record = {"url": f"{hub}/{to}", "commit_url": uploaded.commit_url, "files": uploaded.files, "private": uploaded.is_private}
+    print_result(uploaded.commit_url, record, as_json=as_json)
 
 
 def _files_of(folder: Path, *, repository: str) -> dict[str, Path | bytes]:

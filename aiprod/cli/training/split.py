@@ -36,20 +36,20 @@ def split(
         from aiprod.training.data.split import MIN_CLIP_SECONDS
         from aiprod.training.engine.disk import full_disk_errors
         from aiprod.training.finetune.estimate import format_duration
-    films = list_source_videos(film, output)
+    films = list_source_videos(film, output)  # `film` is one video or a folder of videos
     root = film if film.is_dir() else film.parent  # messages give paths relative to this folder
     results = list[SplitResult]()
     ray_workers = None if workers is None else data_workers(workers, runs_model=False)
     with interruptible(), full_disk_errors(output), err.status("dividing") as status:
 
         def watch(seconds: float) -> None:
+            """Show the progress. `seconds` is the length of the video material that has been read so far."""
             status.update(f"dividing: {len(results)} of {len(films)} videos, {format_duration(seconds)} read")
 
-        with closing(
-            split_videos(films, output, below=root, longest=longest, side=side, watch=watch, workers=ray_workers)
-        ) as split_results:
+        splitting = split_videos(films, output, below=root, longest=longest, side=side, watch=watch, workers=ray_workers)
+        with closing(splitting) as split_results:
             for result in split_results:
-                if result.error is not None and not film.is_dir():
+                if result.error is not None and not film.is_dir():  # in a folder, one bad video does not stop the others
                     raise result.error
                 results.append(result)
                 status.update(f"dividing: {len(results)} of {len(films)} videos")

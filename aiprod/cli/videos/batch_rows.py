@@ -36,10 +36,11 @@ from deployments.service.parsing.image_requests import read_images
 from deployments.service.parsing.shapes import SHAPE_FIELDS
 from deployments.service.parsing.uploads import LIST_URL_KEYS, URL, URL_KEYS
 
-Fields = dict[str, Any]
+Fields = dict[str, Any]  # the fields of a request, by name
 
 LENGTH_FIELDS = {"seconds", "num_frames"}  # the fields that set a video's length
-# Pairs of fields that set the same thing. A row that sets one side does not inherit the other from the command's options.
+# Each pair has two ways to set the same thing. A row that uses one way does not inherit the other way from the command's
+# options. For example, a row with `num_frames` ignores --seconds.
 ALTERNATIVES = (
     ({"seconds"}, {"num_frames"}),
     ({"size"}, {"width", "height", *SHAPE_FIELDS}),
@@ -66,10 +67,12 @@ def read_rows(
     encoding: str | None = None,
     say: Say = lambda note: None,
 ) -> list[Row]:
-    """Read a file's rows as requests, without the `ignored` columns. `settings` supply the fields that a row leaves out.
+    """Read a file's rows as requests. Raises InvalidRequestError for a file that cannot be a batch.
 
-    Inline settings in a prompt, such as `--w 832`, become fields, unless `plain_prompts` is set. `say` prints notes for the user.
-    Raises InvalidRequestError for a file that cannot be a batch.
+    `settings` are the command's options, which supply the fields that a row leaves out. The `ignored` columns are skipped.
+    `prompt_column` and `image_column` name the columns with the prompt and the input image, if the user chose them.
+    Inline settings in a prompt, such as `--w 832`, become fields, unless `plain_prompts` is set.
+    `say` prints a note for the user.
     """
     records = read_prompt_file(path, say, column=prompt_column, encoding=encoding, ignored=ignored)
     if not 1 <= len(records) <= MAX_LINES:

@@ -21,8 +21,9 @@ from aiprod_client.settings import FILE_LISTS, FILES, Keyframe, VideoSettings
 from aiprod_components.errors import InvalidRequestError, Subcode, with_hint
 
 SETTINGS = {setting.name: setting.type for setting in fields(VideoSettings)}  # each setting's type, by name
-HELP = dict(re.findall(r"^ +(\w+): (.+)$", VideoSettings.__doc__ or "", re.MULTILINE))  # each setting's help text, by name
-# The option's name for each setting whose option is named differently.
+# Each setting's help text, by name. The pattern matches the docstring's indented lines of the form "name: text".
+HELP = dict(re.findall(r"^ +(\w+): (.+)$", VideoSettings.__doc__ or "", re.MULTILINE))
+# The settings whose option has another name. For example, `num_frames` is set by --frames.
 RENAMED = {
     "num_frames": "frames",
     "num_inference_steps": "steps",
@@ -35,11 +36,12 @@ RENAMED = {
     "more": "set",
 }
 FLAGS = {name: f"--{RENAMED.get(name, name).replace('_', '-')}" for name in SETTINGS}  # each setting's option, such as --frames
-# The option that replaces each API field's name in messages. Fields that are ordinary words, such as `size`, are not replaced.
+# The server's error messages name API fields, such as `num_frames`. The command line shows these options in their place.
+# Field names that are also ordinary words, such as `size`, are not replaced.
 FLAGS_IN_MESSAGES = {name: flag for name, flag in FLAGS.items() if "_" in name or name in ("keyframes", "tracks")} | {
     "input_reference": "--image"
 }
-# The settings that have an option of their own, but can also be given as --set FIELD=VALUE.
+# `--set FIELD=VALUE` refuses a setting that has an option of its own. These settings are the exceptions.
 ALSO_BY_SET = {"seconds", "guidance_scale_2", "guidance_interval", "guidance_reuse_after", "boundary_ratio", "flow_shift"}
 # The repeatable options, each with its metavar and its help.
 REPEATED = {

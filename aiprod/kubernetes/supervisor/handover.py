@@ -1,4 +1,7 @@
-"""Decide which pods of one Ray cluster to delete (givers), so that the waiting pods of another (takers) get a node.
+"""Decide which pods of one Ray cluster to delete, so that the waiting pods of another cluster get a node.
+
+During an upgrade, an old and a new cluster exist at once, and there may be too few GPUs for both. The pods that are
+deleted are called givers. The waiting pods that get their resources are called takers.
 
 These functions are pure. `gpu_transfer.py` observes the clusters, and acts on the decisions.
 """
@@ -12,8 +15,12 @@ from aiprod.kubernetes.cluster.service import Cluster, Pod, Resources
 from aiprod.kubernetes.overlay.pods import GPU
 from deployments.config.defaults import DISPATCHER, INGRESS
 
-STUCK_SECONDS = 30.0  # how long the new cluster must be stuck before videos are paused; a replica takes a while to appear
-MAX_MISSES = 1  # stop freeing resources after more misses than this (see `Situation`); further ones would be wasted too
+# Deleting a stage's last replica pauses all videos that need the stage. That is allowed only after the new cluster has been
+# stuck for this long. A cluster may look stuck for a moment, because a replica takes a while to appear.
+STUCK_SECONDS = 30.0
+# A miss means that resources were freed for a taker, but no taker got them. After more misses than this, no more pods
+# are deleted, because their resources would be wasted too.
+MAX_MISSES = 1
 
 
 @dataclass(frozen=True)
@@ -26,18 +33,20 @@ class Offer:
 
     @property
     def missing(self) -> Resources:
-        """The resources that the takers need beyond what the givers free; the node must have these free already."""
-        return _total(pod.lacks for pod in self.takers) - _total(pod.resources for pod in self.givers)
+        """The resources that the takers need beyond what the givers free. The node must have these free already."""
+        needed = _total(pod.lacks for pod in self.takers)  # only the resources that Kubernetes reports as insufficient
+        freed = _total(pod.resources for pod in self.givers)
+        return needed - freed
 
 
 @dataclass(frozen=True)
 class Situation:
-    """The observed state of an upgrade, once all deleted pods have ended.
+    """The state of an upgrade, observed when no deleted pod is still shutting down.
 
     takers         the new cluster's pods that wait for a node
     pods           the pods of the old cluster, which still serves
     replicas       the Serve replicas of the old cluster
-    nodes          each node's resources that the new cluster does not hold yet; empty if the supervisor may not read nodes
+    nodes          by node: its resources, minus those that the new cluster holds; empty without permission to read nodes
     misses         how often resources were freed for a taker, but no taker got them
     stuck_seconds  for how long nothing of the new cluster has been starting
     is_running     whether all applications of the new cluster run already

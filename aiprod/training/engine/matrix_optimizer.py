@@ -1,4 +1,4 @@
-"""Optimize matrices and kernels with Muon, everything else with AdamW."""
+"""Optimize weight matrices and convolution kernels with Muon, and all other parameters with AdamW."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -15,7 +15,8 @@ MAX_SIDE_FOR_ADAMW = 8  # matrices with a side of at most this length go to Adam
 class MatrixOptimizer(torch.optim.Optimizer):
     """Applies Muon to matrices and convolution kernels, and AdamW to the rest, with one learning rate.
 
-    For a parameter that has a master copy in `masters` (CPU offloading), the copy is optimized instead.
+    Muon orthogonalizes each update, and computes that in `dtype`. With CPU offloading, `masters` maps a parameter to its
+    master copy in RAM, and the copy is optimized instead.
     """
 
     def __init__(
@@ -23,14 +24,14 @@ class MatrixOptimizer(torch.optim.Optimizer):
     ) -> None:
         masters = masters or {}
         trained = [masters.get(p, p) for p in model.parameters() if p.requires_grad]
-        super().__init__(trained, {"lr": 1e-4})
+        super().__init__(trained, {"lr": 1e-4})  # a placeholder: the training loop sets the learning rate
         embeddings = {id(masters.get(m.weight, m.weight)) for m in model.modules() if isinstance(m, nn.Embedding)}
         # Muon needs 2-D parameters. These 2-D views share storage with the real parameters, so Muon updates the model in place.
         self._views = {p: nn.Parameter(_as_matrix(p.data)) for p in trained if id(p) not in embeddings and _is_matrix(p)}
         self._optimizers: dict[str, torch.optim.Optimizer] = {}
         if self._views:  # a LoRA of very low rank has no matrix that is large enough
             self._optimizers["muon"] = Muon(self._views.values(), weight_decay=weight_decay, dtype=dtype)
-        if non_matrices := [p for p in trained if p not in self._views]:  # any other LoRA has only matrices, and needs no AdamW
+        if non_matrices := [p for p in trained if p not in self._views]:  # empty for a usual LoRA, whose matrices all go to Muon
             self._optimizers["adamw"] = torch.optim.AdamW(non_matrices, betas=(0.9, 0.98), weight_decay=weight_decay, fused=True)
 
     def step(self, closure: None = None) -> None:  # pyright: ignore[reportIncompatibleMethodOverride]

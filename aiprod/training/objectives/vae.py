@@ -1,6 +1,7 @@
 """Train the video VAE with an MSE, an L1 and a KL loss.
 
-A VAE may have a linear code: a linear path beside its layers, which is first fitted in closed form, by PCA.
+A VAE may have a "linear code": a linear encoder and decoder for blocks of pixels, which work beside the VAE's layers.
+The linear code is fitted before training starts, in closed form: the encoder by PCA, and the decoder by ridge regression.
 """
 
 from collections.abc import Iterator
@@ -19,9 +20,12 @@ from aiprod_components.media.frames import to_unit
 from aiprod_components.models.aiprod_v2.linear_code import LinearCode, with_neighbours
 from aiprod_components.models.aiprod_v2.video_vae import VideoVAE, VideoVAEConfig
 
-RIDGE = 1e-4  # L2 penalty of the linear code's fit
-STATISTICS_STRIDE = 4  # the latents' mean and deviation are measured on every nth batch, since consecutive batches share clips
-MIN_COMPONENT_DEVIATION = 1e-2  # floor on a principal component's standard deviation, since simple clips leave many components near zero
+RIDGE = 1e-4  # the L2 penalty of the ridge regression that fits the linear code's decoder
+# After training, the latents' mean and standard deviation are measured, to normalize the latents. The measurement takes only
+# every nth batch, because consecutive batches share clips.
+STATISTICS_STRIDE = 4
+# The lower limit of a principal component's standard deviation. With simple clips, many components are nearly zero.
+MIN_COMPONENT_DEVIATION = 1e-2
 
 
 class VAERecipe(BaseRecipe):
@@ -29,7 +33,7 @@ class VAERecipe(BaseRecipe):
 
     component: Literal["vae"]
     model: VideoVAEConfig
-    start_from: str | None  # component whose weights are the initial ones
+    start_from: str | None  # the name of a trained VAE to start from; None starts from random weights
     frozen_encoder: bool = False  # train only the decoder, so that the latents stay those that other networks were trained on
     mse_weight: float = 1.0
     l1_weight: float = 0.0
@@ -41,8 +45,8 @@ class VAERecipe(BaseRecipe):
 class VAEObjective(Objective[VAERecipe, VideoVAE]):
     """Trains the VAE on batches of `source`.
 
-    The linear code and the latents' statistics are computed from only a few batches. If given, `varied` supplies
-    those: a source that moves on to new clips sooner.
+    The linear code and the latents' statistics are computed from only a few batches, which should show many clips.
+    So these batches come from `varied`, if it is given: a second source that moves on to new clips sooner than `source`.
     """
 
     def __init__(self, recipe: VAERecipe, workspace: Workspace, source: Source[Pixels], *, varied: Source[Pixels] | None = None) -> None:

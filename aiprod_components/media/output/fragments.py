@@ -1,4 +1,7 @@
-"""Encode a span of a video as one mp4 fragment, for streaming. Spans can be encoded anywhere, in any order, and still join seamlessly."""
+"""Encode a span of a video (a run of consecutive frames) as one mp4 fragment, for streaming.
+
+Spans can be encoded by different processes and in any order. Their fragments still play as one seamless video.
+"""
 
 import io
 from collections.abc import Iterable, Iterator
@@ -22,7 +25,8 @@ from aiprod_components.values import exact_rate
 MUXER_OPTIONS = {"movflags": "empty_moov+frag_custom+frag_discont+default_base_moof+skip_trailer", "avoid_negative_ts": "disabled"}
 PACKET_SAMPLES = 1024  # samples in one AAC packet
 OVERLAP_PACKETS = 2  # the encoding of a packet depends on this many packets before and after it
-# This many seconds of audio at the end of a span are encoded with the next span, which knows how the audio continues.
+# A fragment's audio ends this long before its frames do. The rest goes into the next fragment, because encoding it
+# needs the audio that follows.
 AUDIO_LAG_SECONDS = 0.25
 
 
@@ -39,14 +43,15 @@ def encode_fragment(
 ) -> bytes:
     """Encode a span of frames, and return an mp4 header followed by the fragment with the index `number`.
 
-    `start` is the index of the span's first frame in the whole video. `sound` begins at second `audio_start` of the whole video.
+    `chunks` yields the span's frames, a few at a time. `start` is the index of the span's first frame in the whole video.
+    `is_last` says that the span ends the video. `sound` begins at second `audio_start` of the whole video.
     """
     file = io.BytesIO()
     rate = exact_rate(frame_rate)
     end = start  # the index after the last frame that has been encoded
     chunks, height, width = peek_size(chunks)
     threads = threads_for(height=height, width=width)
-    muxing = {**MUXER_OPTIONS, "fragment_index": str(number + 1)}
+    muxing = {**MUXER_OPTIONS, "fragment_index": str(number + 1)}  # mp4 counts fragments from 1
     with encoder.open(Target(file, muxing, width, height, rate, is_fragment=True)) as (container, stream):
         track = None if sound is None else container.add_stream("aac", rate=sound.sample_rate, options={"b": AUDIO_BITS_PER_SECOND})
         packets: list[Any] = []

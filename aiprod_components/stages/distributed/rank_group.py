@@ -51,13 +51,13 @@ _is_eager = ContextVar("is_eager", default=False)  # true inside `without_compil
 
 @contextmanager
 def without_compiling() -> Iterator[None]:
-    """Run compiled networks eagerly, here and on the ranks that this thread calls."""
-    before = _is_eager.set(True)
+    """Run compiled networks eagerly during the block: in this process, and on the ranks that this thread calls."""
+    token = _is_eager.set(True)
     try:
         with torch.compiler.set_stance("force_eager"):
             yield
     finally:
-        _is_eager.reset(before)
+        _is_eager.reset(token)
 
 
 @runtime_checkable
@@ -68,12 +68,15 @@ class Shardable(Protocol):
     """
 
     def share(self, group: dist.ProcessGroup) -> None:
-        """Compute only this rank's shard from now on. Raises AiprodError when this many ranks cannot share the work."""
+        """Split the work among the ranks of `group`: from now on, this copy computes only its own rank's part.
+
+        Raises AiprodError if the work cannot be split among this many ranks.
+        """
         ...
 
 
 Factory = Callable[[torch.device], Shardable]
-"""Makes the shared object on a rank's device. It is pickled and sent to each rank."""
+"""Builds a rank's copy of the `Shardable` on that rank's device. The factory is pickled and sent to each rank."""
 
 
 @dataclass(frozen=True)

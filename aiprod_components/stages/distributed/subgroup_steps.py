@@ -1,8 +1,11 @@
-"""Run sampler steps on a subgroup of ranks, which keeps the request's state between steps.
+"""Run a video's sampler steps on a subgroup: a part of a replica's ranks, such as two of eight.
 
-Every rank of the subgroup runs the whole sampler step, and the ranks divide its forward passes among them. So a step needs
-nothing from rank 0's GPU, which may be computing for another video. States travel between processes through RAM, and the
-GPUs idle meanwhile. So a state's tensors are sent to rank 0 only when rank 0 needs their values.
+The subgroup keeps the video's sampler state, such as its latents, between steps. Every rank of the subgroup runs the
+sampler's code, and the ranks share the work of the forward passes. So a step needs nothing from rank 0's GPU, which
+may be computing for another video.
+
+Sending a state to another process is slow: it travels through RAM, and the GPUs idle meanwhile. So after a step,
+rank 0 gets only the shapes of the state's tensors, unless it asks for their values.
 """
 
 import io
@@ -43,7 +46,8 @@ class RankSampler(Protocol):
 class SteppedState:
     """A state after a step, as it is sent to rank 0.
 
-    `is_whole` is false if tensors or their values were left out. No further step can start from such a state.
+    `is_whole` is false if the state has only its tensors' shapes, or if `without_step_inputs` has removed tensors.
+    No further step can start from such a state.
     """
 
     state: OffloadedState
@@ -51,7 +55,10 @@ class SteppedState:
 
 
 def dump_message(value: Any) -> Message:
-    """Pickle a value that may hold an offloaded state. PyTorch's own pickling would copy each tensor several times while the GPUs wait."""
+    """Pickle a value that may hold an `OffloadedState`.
+
+    Tensors are pickled as plain bytes. PyTorch's own pickling would copy each tensor several times while the GPUs wait.
+    """
     packed = io.BytesIO()
     _HostPickler(packed, pickle.HIGHEST_PROTOCOL).dump(value)
     return np.frombuffer(packed.getbuffer(), np.uint8)

@@ -1,4 +1,7 @@
-"""Run report queries, which may read millions of rows, one at a time and fairly among tenants."""
+"""Run slow database queries one at a time, and fairly among tenants.
+
+These are the queries behind reports such as a tenant's usage, which may read millions of rows.
+"""
 
 import asyncio
 from collections import defaultdict
@@ -7,13 +10,13 @@ from typing import TypeVar
 
 from deployments.jobs.db.threads import database_limit, in_database_thread
 
-REPORT_SECONDS = 60.0  # timeout for waiting and running together
+REPORT_SECONDS = 60.0  # the timeout of a query, including its wait in the queue
 
 T = TypeVar("T")
 
 
 class ReportQueue:
-    """Runs one query at a time. A tenant's next query waits for at most one query of each other tenant, however many they sent."""
+    """Runs one query at a time. Tenants take turns: a tenant's next query waits for at most one query of each other tenant."""
 
     def __init__(self) -> None:
         # A query first takes its tenant's lock, so each tenant has at most one query waiting for `_running`.
