@@ -1,7 +1,7 @@
-"""Send events to the terminal of `aiprod serve`: a stage is loading, the start is waiting, a job has ended.
+"""Send events from the server's processes to the terminal of `aiprod serve`, such as that a stage is loading or a job has ended.
 
-Each event is a line of JSON in a named pipe. A pipe never grows, and the server never blocks on it: an event that
-nobody reads is dropped.
+Each event is a line of JSON in a named pipe. Unlike a log file, a pipe does not grow. The server never blocks on the
+pipe: an event that nobody reads is dropped.
 """
 
 import json
@@ -28,7 +28,7 @@ class StageState:
 
 @dataclass(frozen=True)
 class StartWaiting:
-    """Says that the start waits for something that may come back, such as the database."""
+    """Says that the server cannot finish starting until something becomes available, such as the database."""
 
     reason: str
 

@@ -1,6 +1,6 @@
-"""Make PyTorch single-threaded in one helper thread.
+"""Make PyTorch's CPU operations use a single core when a helper thread calls them.
 
-Otherwise that thread would start its own OpenMP pool, which competes with the pool of the main compute thread.
+Otherwise each helper thread would start its own OpenMP pool, which competes with the pool of the main compute thread.
 """
 
 import threading
@@ -13,7 +13,8 @@ _starting = threading.Lock()  # one thread at a time changes and restores the pr
 def make_thread_use_one_core() -> None:
     """Set PyTorch's thread count to one, for the calling thread only.
 
-    `set_num_threads` also sets the default for new threads, so a short-lived thread restores that default.
+    `set_num_threads` changes the count of the calling thread, but also the default for new threads. To restore only the
+    default, this function calls `set_num_threads` again, in a short-lived thread.
     """
     with _starting:
         usual = torch.get_num_threads()

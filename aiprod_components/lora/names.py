@@ -1,7 +1,8 @@
 """Infer a LoRA's properties from the words in its file name, since downloaded files seldom have metadata.
 
-A name may say which of Wan 2.2's two transformers the LoRA is for (high or low noise), whether it is distilled, and for
-how many steps. A "mark" is a word such as `high` or `ln`; the two LoRAs of a high/low pair are its "halves".
+A name may say whether the LoRA is distilled, and for how many steps. It may also say which of Wan 2.2's two transformers
+the LoRA is for: the one for high noise, or the one for low noise. A word that says so is called a "mark", such as `high`
+or `ln` (low noise). LoRAs for Wan 2.2 often come in pairs, one for each transformer. These are the pair's "halves".
 """
 
 import re
@@ -22,12 +23,14 @@ OPPOSITE_NOISE = {"high": "low", "low": "high"}
 MARKS = {**dict.fromkeys(("high", "hi", "hn", "h"), "high"), **dict.fromkeys(("low", "lo", "ln", "l"), "low")}
 TRAILING_MARK = re.compile(r"(.*?)(high|low|hi|lo)")  # a mark at the end of a longer word, as in "stylehigh"
 # Technical words that may follow a mark at the end of a name. If any other word follows, `high` or `low` is taken to
-# describe the subject, as in low_angle.
+# describe the subject, as in low_angle. The single letters come from words such as r64, v2, e10, t2v, i2v and A14B.
 TECHNICAL_WORDS = {"lora", "model", "rank", "r", "v", "e", "epoch", "step", "steps", "fp", "bf", "wan", "t", "i", "a", "b"}
-MAX_VARIANT_LETTERS = 2  # a word of at most this many letters only tells files apart, as in style_a and style_b, and is not their subject
+# A word of at most this many letters does not name a LoRA's subject. It only tells files apart, as in style_a and style_b.
+MAX_VARIANT_LETTERS = 2
 MAX_STEPS = 16  # max step count that a few-step LoRA's name can state
-# STEPS matches a step count in a name, such as "4steps", or lightx2v's `cfg_step_distill`, which implies DISTILLED_STEPS.
 STEP_COUNTS = "|".join(str(steps) for steps in range(1, MAX_STEPS + 1))
+# Matches a step count in a name, such as "4steps". It also matches `cfg_step_distill`, which the project lightx2v
+# puts into the names of its four-step LoRAs.
 STEPS = re.compile(rf"(?<![a-z\d.])(?P<steps>{STEP_COUNTS})[ _-]?steps?(?![a-z\d])|cfg[_-]step[_-]distill")
 # Methods and authors of few-step LoRAs. A step count in a name is trusted only together with one of these, since
 # alone it may name a dance, as in texas_2_step.
@@ -38,16 +41,17 @@ FEW_STEP_METHODS = re.compile(
 # Numbers that describe training, not sampling steps.
 TRAINING_NUMBERS = re.compile(r"(epoch|rank|dim)[ _-]?\d+|[ _-]steps?[ _-]\d+")
 DISTILLED_STEPS = 4  # the steps of lightx2v's `cfg_step_distill` LoRAs
-# The kinds of LoRA that are for stage 1 only, with the pattern of their names. Stage 2 is already distilled, and sees
-# no reference video.
+# The kinds of LoRA that are for stage 1 only, with the pattern of their names. Stage 2 needs no distilled LoRA, because
+# it is distilled already. It needs no in-context LoRA, because it sees no reference video.
 STAGE_1_KINDS = {"distilled": re.compile(r"(?<!un)(?<!de)(?<!non.)distil(?!ler)"), "in-context": re.compile(r"(?<![a-z])ic[ _-]?lora")}
 
 
 @dataclass(frozen=True)
 class Half:
-    """The transformer that a LoRA's name indicates: `high`, `low` or `both`.
+    """Says which transformer a LoRA is for, judged by its name. `noise` is "high", "low" or "both".
 
-    `partner` names the pair's other half, if only the two names together indicate it.
+    Some marks are ambiguous, such as the `h` in style_h. Such a mark counts only if another name has the opposite mark,
+    such as style_l. `partner` is then that other name.
     """
 
     noise: str = "both"

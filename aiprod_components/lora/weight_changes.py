@@ -1,10 +1,13 @@
 """Define the ways in which a LoRA can change one layer: low rank, Kronecker product, and others.
 
-Each class has `placed`, which returns a copy that is ready on the layer's device, and `apply`, which returns what to
-add to the layer's output `output` for the input `x`. Most have `delta`, which returns the change of the weight.
+The classes have these methods:
+
+- `placed` returns a copy of the change that is ready to run on the layer's device.
+- `apply` takes the layer's input `x` and its `output`, and returns the tensor to add to that output.
+- `delta`, which most classes have, returns the tensor to add to the layer's weight.
 
 `apply` does not read the layer's weight. So the weight may be quantized or offloaded, and removing a change leaves no
-trace.
+trace. In shapes, `i` is the number of the layer's inputs, `o` the number of its outputs, and `r` the LoRA's rank.
 """
 
 from collections.abc import Callable
@@ -36,6 +39,7 @@ class LowRank:
         return (len(self.up), *self.down.shape[1:])
 
     def placed(self, layer: nn.Module, move: MoveTensor) -> "LowRank":
+        # The strength is multiplied into `up` once, so that `apply` need not multiply by it.
         return LowRank(move(self.down), move(self.up if self.strength == 1 else self.up.float() * self.strength), 1.0)
 
     def delta(self) -> Float[Tensor, "o *rest"]:
@@ -44,9 +48,10 @@ class LowRank:
         return ((self.strength * up) @ down.flatten(start_dim=1)).unflatten(1, down.shape[1:])
 
     def apply(self, layer: nn.Module, x: Tensor, output: Tensor | None = None) -> Tensor:
-        narrow = _forward_with_weight(layer, x, self.down)
+        projected_down = _forward_with_weight(layer, x, self.down)
+        # Give `up` as many dimensions as `down` has. That number selects `F.linear`, `F.conv2d` or `F.conv3d`.
         up = self.up.reshape(*self.up.shape[:2], *[1] * (self.down.ndim - 2))
-        change = PRODUCTS[up.ndim](narrow, up)
+        change = PRODUCTS[up.ndim](projected_down, up)
         return change if self.strength == 1 else change * self.strength
 
 

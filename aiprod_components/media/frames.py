@@ -1,4 +1,4 @@
-"""Convert frames between bytes (0 to 255) and floats (0 to 1)."""
+"""Convert frames between bytes (0 to 255) and floats. The floats range from 0 to 1 (called "unit"), or from -1 to 1."""
 
 import hashlib
 from collections.abc import Iterable
@@ -15,7 +15,7 @@ PIXELS_PER_CPU_CHUNK = 2**19  # pixels that the CPU processes at a time, few eno
 
 
 def split_frames(frames: UInt8[Tensor, "T H W C"], *, pixels: int) -> tuple[Tensor, ...]:
-    """Split frames into views of at most `pixels` pixels, but at least one frame."""
+    """Split frames along time into views of at most `pixels` pixels each. A view has at least one frame, however large."""
     return frames.split(max(pixels // (frames.shape[1] * frames.shape[2]), 1))
 
 
@@ -32,10 +32,10 @@ def write_normalized(pieces: Iterable[Tensor], *, into: Float[Tensor, "T H W C"]
 
 
 def _as_fractions(pixels: Tensor) -> Tensor:
-    wide = pixels.float()
+    floats = pixels.float()
     # Divide by a tensor. Given a Python number, CUDA multiplies by its reciprocal, which rounds differently than the
     # CPU.
-    return wide.div_(wide.new_full((), 255))
+    return floats.div_(floats.new_full((), 255))
 
 
 def to_unit(pixels: UInt8[Tensor, "B T H W 3"]) -> Float[Tensor, "B 3 T H W"]:

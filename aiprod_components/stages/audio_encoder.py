@@ -1,4 +1,4 @@
-"""Encode uploaded audio as latents, or read its samples for the soundtrack of the finished video."""
+"""Define the audio encoder stage, which encodes uploaded audio as latents, or reads its samples to serve as a video's soundtrack."""
 
 from dataclasses import dataclass
 from functools import partial
@@ -40,6 +40,7 @@ class BaseAudioEncoder:
 
     def prepare(self, call: EncodeAudio | ReadAudio, progress: Progress) -> PreparedAudio:
         """Decode the upload on the CPU, and pad it with silence if it is too short. Cancellation is checked after each block."""
+        # Reporting progress (0 of 1 steps done) raises an error if the job has been cancelled.
         read = partial(read_audio, call.sound, watch=lambda: progress.advance(0, 1))
         if isinstance(call, ReadAudio):
             samples = read(sample_rate=OUTPUT_SAMPLE_RATE, start=0.0, seconds=call.video.seconds)

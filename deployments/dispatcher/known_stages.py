@@ -1,6 +1,7 @@
-"""Track which stages of the cluster are available, so that a dispatcher claims only jobs that it can run. Hold handles to them.
+"""Track which stages of the cluster are available, so that a dispatcher claims only jobs that it can run.
 
-Another cluster may share the job table, as during an upgrade, and may run the jobs that this one cannot.
+A job that this cluster cannot run stays in the queue. Another cluster may share the job database, as during an upgrade,
+and may run that job. This module also holds the Serve handles through which the dispatcher calls the stages.
 """
 
 import math
@@ -26,12 +27,13 @@ HEAD_LOST_SECONDS = 10.0  # Ray's head counts as lost after this long without a 
 class StageAvailability:
     """Describes which stages are available. A stage is named FAMILY.STAGE, which the code calls its `stage_id`.
 
-    absent    the stages that cannot respond, each with the reason; a job that waits for such a stage is requeued
-    missing   the absent stages, plus those that are loading for the first time; a job that needs such a stage is not claimed
-    empty     the deployed stages that have no replica now; starting a replica needs Ray's head
-    families  the families with at least one stage that is not missing
-    spare     for each stage: how many calls of batch jobs this dispatcher may send to it at once
-    hosts     for each stage that runs in a shared process: that process's Serve application
+    absent       the stages that cannot respond, each with the reason; a job that waits for such a stage is requeued
+    missing      the absent stages, plus those that are loading for the first time; a job that needs such a stage is not claimed
+    empty        the deployed stages that have no replica now; they cannot get a replica while Ray's head is lost
+    families     the families with at least one stage that is not missing
+    is_draining  whether an operator has told the dispatchers to claim no more jobs
+    spare        for each stage: the max number of concurrent calls that this dispatcher may send for batch jobs
+    hosts        for each stage that shares a process with other stages: the Serve application of that process
     """
 
     absent: Mapping[str, str] = field(default_factory=dict[str, str])
@@ -51,11 +53,12 @@ class KnownStages:
         self._query = CachedHeadQuery(self._query_availability, unknown=StageAvailability())
         self._stages = {name: stages_of(family) for name, family in families.items()}
         self._handles: dict[str, dict[str, DeploymentHandle]] = {}
-        self._hosts: dict[str, dict[str, str]] = {}  # by family: the `hosts` for which its handles were looked up
+        # By family: the value of `StageAvailability.hosts` when the handles were looked up. A change requires new handles.
+        self._hosts: dict[str, dict[str, str]] = {}
         self._started: set[str] = set()  # the stages that have been seen serving
 
     async def get(self) -> StageAvailability:
-        """Query Ray's head, and return the updated `now`."""
+        """Refresh the cached availability from Ray's head, and return it."""
         await self._query.get()
         return self.now
 

@@ -7,8 +7,10 @@ half a minute, leaves labels out, and says nothing about a GPU pool that has no 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-START_WAIT_SECONDS = 30.0  # time for a replica to start on a node with capacity; Serve does not know its node before that
-RESOURCE_NAMES = {"num_cpus": "CPU", "num_gpus": "GPU"}  # Ray's resource name for each actor option
+# Serve reports no node for a replica until the replica has started. So a replica may lack a node for this long even
+# though the cluster has capacity for it.
+START_WAIT_SECONDS = 30.0
+RESOURCE_NAMES = {"num_cpus": "CPU", "num_gpus": "GPU"}  # maps an actor option to the key in a node's resources
 
 
 def find_unplaced(applications: Mapping[str, Any], nodes: Sequence[Mapping[str, Any]], *, now: float) -> Iterator[tuple[str, str]]:

@@ -1,6 +1,6 @@
-"""Find and delete the rows that name a tenant or its end users, for an erasure request.
+"""Find and delete the database rows that name a tenant or its end users, when their data must be erased.
 
-The module is named after the traces that they have left in the database, and has nothing to do with request tracing.
+"Traces" means the personal data that is left in the database. This module has nothing to do with request tracing.
 `deployments/erasure.py` decides the order of the deletions.
 """
 
@@ -40,7 +40,10 @@ TABLES_DELETED_LAST = (outbox, api_keys, spending, accounts, deleted_rows, tenan
 
 @dataclass(frozen=True)
 class StoredJob:
-    """A job with the ids of the jobs that it was made from, and the SHA-256 of its uploads."""
+    """Describes a job for erasure. `user` is the tenant's end user who requested it.
+
+    `sources` has the ids of the jobs that this job remixes, finishes or extends. `uploads` has the SHA-256 of each upload.
+    """
 
     id: str
     user: str | None
@@ -65,7 +68,9 @@ class TenantRecords:
         self._tenant = tenant
 
     def read_jobs(self) -> list[StoredJob]:
-        """Return all jobs, the newest first."""
+        """Return all jobs of the tenant, the newest first."""
+        # `record` is the stored request, and `shown` is the part of it that clients see.
+        # `record` is read as text, so that DIGEST finds the uploads at any depth of the JSON.
         columns = (jobs.c.id, jobs.c.end_user, jobs.c.remixed_from, jobs.c.shown, cast(jobs.c.record, Text))
         own = select(*columns).where(jobs.c.tenant == self._tenant).order_by(jobs.c.created_at.desc())
         found: list[StoredJob] = []

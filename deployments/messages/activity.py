@@ -1,4 +1,4 @@
-"""Define the statistics on stages and running steps that a dispatcher sends to the ingress."""
+"""Define the statistics that a dispatcher sends to the ingress, which shows users the stages' load and a job's timeline."""
 
 from typing import Literal, TypedDict
 
@@ -13,9 +13,10 @@ class StageActivity(TypedDict, total=False):
     running         the number of steps that have begun and not ended
     queued          the number of steps that wait to begin
     busy_seconds    the time that steps have spent on the device in the last WINDOW_SECONDS
-    waits           the number of steps whose waiting time is known: unfinished ones, and those that ended in that window
-    waited_seconds  the sum of these waiting times
-    feeds           each (family, stage) that has received this stage's results since the dispatcher started
+    waited_seconds  the total time that steps have waited to begin; it covers the unfinished steps, and the steps that
+                    ended in the last WINDOW_SECONDS
+    waits           the number of steps that `waited_seconds` covers
+    feeds           the stages that have received this stage's results since the dispatcher started, each as (family, stage)
     """
 
     running: int

@@ -3,14 +3,14 @@
     videos/{job}/{attempt}/…        finished files; the job's row names the attempt that completed it
     videos/{job}/uploads/{digest}   files that were sent with the request
     videos/{job}/stream/{number}    the parts of a streamed video; under `checked-stream` once the moderator has passed them
-    videos/{job}/notes/{step}       what a step's earlier attempt has left for its next attempt
+    videos/{job}/notes/{step}       data that a step stores for itself, to read in the job's next attempt
     steps/{scope}/{identity}        cached results of steps; the scope says who may reuse them, and the identity is their hash
     steps/{scope}/{identity}.state  a long step's checkpoint, for the replica that resumes it
     files/{file}                    the requests or the results of a batch
     aiprod-database                 the identity of the job database that these files belong to
 
-A file appears whole or not at all, even in a local folder. The user may keep other files anywhere among these,
-so OWN_ENTRIES and OWN_KEY say which names are ours.
+A file appears whole or not at all, even in a local folder. The user may keep other files in the same folder or bucket.
+The patterns OWN_ENTRIES and OWN_KEY tell our files from the user's.
 """
 
 import errno
@@ -45,23 +45,24 @@ from deployments.telemetry.logs import logger
 log = logger(__name__)
 
 CHUNK_BYTES = 1 << 20  # the size of the pieces in which a file is read
-PARTS_AT_ONCE = 2  # concurrent 5 MB parts of an upload; few, so that each arrives in time over a slow line
+# A file goes to a bucket in parts of 5 MB. Only this many are sent at once, so that none times out on a slow connection.
+PARTS_AT_ONCE = 2
 LINK_SECONDS = 600  # how long a signed link to the bucket is valid
-PROBE_BYTES = 1 << 20  # the size of the file that tests writing; an empty one would fit into a full store
-DELETES_AT_ONCE = 64
+PROBE_BYTES = 1 << 20  # the size of the file that tests whether the store can be written; an empty file would fit even a full store
+DELETES_AT_ONCE = 64  # concurrent requests to a bucket when many files are deleted
 CREATION_TRIES = 5  # tries to create a local file, since a concurrent deletion may remove its empty folder
-UNFINISHED = re.compile(r"#\d+$")  # an unfinished file: in a folder, obstore writes KEY#1 and then renames it
+UNFINISHED = re.compile(r"#\d+$")  # matches an unfinished file: the storage library obstore writes KEY#1, and then renames it to KEY
 ABANDONED_SECONDS = 3600.0  # an unfinished file of this age has no writer any more
 BATCH_FILES = "files"  # the folder of the batches' files
 MARKER = "aiprod-database"  # the key of the file with the job database's identity
 JOB_ID = re.compile(r"video_[0-9a-f]{32}")
-# For each top-level folder, the names that any release has put directly into it.
+# For each top-level folder, the names that this or any earlier version of AIPROD puts directly into it.
 OWN_ENTRIES = {
     "videos": JOB_ID,
     "steps": re.compile(r"shared|tenant-[0-9a-f]{32}|video_[0-9a-f]{32}"),
     BATCH_FILES: re.compile(r"file-[0-9a-f]{32}(#\d+)?"),
 }
-# Matches every key that any release has written.
+# Matches every key that this or any earlier version of AIPROD writes in those folders.
 OWN_KEY = re.compile(
     r"""
     videos/[^/]+/ (

@@ -1,6 +1,6 @@
 """Turn the artifact store's many errors into four: full, refused, missing, unavailable.
 
-obstore has types for only a few, so the others are recognised by their text.
+The store uses the library obstore, which has exception types for only a few errors. The others are recognised by their text.
 """
 
 import errno
@@ -25,6 +25,7 @@ log = logger(__name__)
 OS_ERROR = re.compile(r"\(os error (\d+)\)")  # captures the errno from a message of obstore
 # Matches transient errors that would otherwise look permanent, because they have a 4xx status or their text names a quota.
 TRANSIENT = re.compile(r"code: (408|429|499)\b|\b(RequestTimeout|IncompleteBody|BadDigest|SlowDown)\b")
+# Matches errors which say that the bucket has no space left.
 FULL = re.compile(r"code: 507\b|QuotaExceeded|StorageFull|quota is reached|storage.cap.exceeded")
 # Matches errors that no retry can fix, such as missing permissions, a missing bucket or a wrong configuration.
 REFUSAL = re.compile(
@@ -34,7 +35,7 @@ REFUSAL = re.compile(
     r"|BlobImmutable|BlobArchived"  # Azure sends these with status 409
     r"|InvalidCertificate|BadScheme"  # BadScheme: an http:// address without AWS_ALLOW_HTTP
 )
-# The exception types and errno values that mean the same.
+# The exception types and errno values that no retry can fix either.
 REFUSAL_TYPES = (PermissionDeniedError, UnauthenticatedError, NotSupportedError, PermissionError)
 REFUSAL_NUMBERS = (
     errno.EACCES,

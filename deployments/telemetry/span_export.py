@@ -1,7 +1,10 @@
-"""Send spans to a collector with OTLP, through a bounded queue that a separate thread empties in batches.
+"""Send the spans of request traces to an OpenTelemetry collector, with the protocol OTLP.
 
-Export is off unless OTEL_EXPORTER_OTLP_ENDPOINT (or …_TRACES_ENDPOINT) names a collector; the SDK reads every other
-OTEL_* variable. When the queue is full spans are dropped, so that no job waits for the collector.
+Export is off unless OTEL_EXPORTER_OTLP_ENDPOINT (or …_TRACES_ENDPOINT) names a collector. OpenTelemetry's SDK reads
+the other OTEL_* variables.
+
+Spans wait in a bounded queue, which a separate thread sends in batches. When the queue is full, spans are dropped, so
+that no job waits for the collector.
 """
 
 import os
@@ -43,7 +46,7 @@ def _create() -> "Exporter | None":
     except ImportError as error:
         log.warning("tracing is off: OTEL_EXPORTER_OTLP_ENDPOINT needs a missing package (%s); %s", error, install_command("telemetry"))
         return None
-    except ValueError as error:  # from the SDK, which reads the variables; a wrong one must not stop the jobs
+    except ValueError as error:  # the SDK has found an invalid OTEL_* variable, which must not stop the jobs
         names = ", ".join(sorted(name for name in os.environ if name.startswith("OTEL_")))
         log.warning("tracing is off: invalid value in one of %s: %s; correct or unset it", names, error)
         return None

@@ -16,7 +16,8 @@ from aiprod.kubernetes.cluster.service import HEAD, Pod, Service, find_service, 
 from aiprod_components.errors import InvalidRequestError
 
 JOB_ID = re.compile(r"video_\w+")  # a job's id
-# The start of a log record of Serve: level, date, time and component. A replica's component is APPLICATION_DEPLOYMENT.
+# The start of a log record of Serve: level, date, time and component.
+# A replica's component joins the names of its application and its deployment, as in "miniature_denoiser".
 SERVE_RECORD_START = re.compile(r"[A-Z]+ \d{4}-\d\d-\d\d \S+ (?P<component>\S+) ")
 # The start of a log record of Serve, or of Ray's Python or C++ code. Other lines, such as a traceback's, continue the previous record.
 RECORD_START = re.compile(r'[A-Z]+ \d{4}-\d\d-\d\d |\[?\d{4}-\d\d-\d\d |\{"|:[a-z_]+:')
@@ -47,12 +48,15 @@ class Line:
 def select(server: ApiServer, who: str, *, namespace: str, name: str) -> Selection:
     """Select the logs for `who`, which is a job's id, or the name of a deployment, a pool or a pod.
 
-    `name` is the RayService's name. A pool of that service matches only its own pods, never those of another Ray cluster.
+    A pool is a group of Ray's pods. `name` is the name of the RayService, the Kubernetes resource that runs our server.
+    If `who` is a deployment or a pool of that service, only the service's own pods are selected. Otherwise all pods of
+    the namespace are searched.
     """
     service = find_service(server, namespace=namespace, name=name)
     all_pods = read_pods(server, namespace=namespace)
     if service and JOB_ID.fullmatch(who):
         return Selection([pod for pod in service.pods if pod.has_started], lambda record: who in record)
+    # If `who` is a deployment, read the pools on which it runs. Otherwise `who` may itself be a pool.
     deployment_pools = service.pools_of(who) if service else []
     pools = deployment_pools or [who]
     is_own_pool = service is not None and pools[0] in (HEAD, *(each.name for each in service.pools))

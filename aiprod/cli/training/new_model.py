@@ -25,25 +25,31 @@ def train_new_model(
 ) -> dict[str, Any]:
     """Plan and train the unfinished parts of a model, and return the run's record for --json. A part is one network, such as the VAE.
 
-    `source` has the clips, or is the folder of an earlier run. `overrides` are the recipe fields that the user has set.
-    With `anew`, the named `parts` start from scratch. With `only_plan`, the plan is printed and nothing is trained.
+    `source` has the clips, or is the folder of an earlier run. `folder` is the run's folder, if the user has named one.
+    `overrides` are the training settings (fields of the recipe) that the user has set. `workers` is the number of
+    training processes. With `anew`, the named `parts` start from scratch. With `only_plan`, the plan is printed and
+    nothing is trained.
     """
     with err.status("loading"):
         from aiprod.training.estimate.plan import fit_recipe
         from aiprod.training.pretrain.planner import plan_model
         from aiprod.training.pretrain.run import training_of
+    # A user who has no clips yet can get a plan by saying how many hours of clips will come.
     if only_plan and "hours" in overrides and _is_empty(source):
         return {"folder": None, "results": [], **_plan_without_clips(source, overrides, parts=parts, workers=workers)}
     fit = partial(fit_recipe, workers=workers)  # adapts the recipe to the GPU and the time budget
 
+    # `supervised` calls this function with a watcher, which shows progress. The call is repeated after a damaged file.
     def plan_and_train(watcher: "Watcher") -> dict[str, Any]:
         nonlocal anew
         run = plan_model(source, overrides, parts=parts, folder=folder, watcher=watcher, fit=fit, anew=anew, workers=workers)
-        anew = False  # if `supervised` retries after a damaged file, resume instead of starting again
-        # A plan whose recipe names a GPU (`card`) is for another machine, so this machine's limits are not checked.
-        plan = _show_model_plan(run, workers=workers, is_here=not only_plan or run.recipe.card is None)
-        # `run.rounds` is keyed by the parts that still need training.
+        anew = False  # a second call must resume, and not start from scratch again
+        # If only a plan is wanted and the recipe names a GPU (`card`), the plan is for another machine.
+        # This machine's limits are then not checked.
+        is_for_this_machine = not only_plan or run.recipe.card is None
+        plan = _show_model_plan(run, workers=workers, is_here=is_for_this_machine)
         if only_plan:
+            # The keys of `run.rounds` are the parts that still need training.
             return {"folder": str(run.folder), "results": [], "missing_parts": list(run.rounds), **plan}
         train_on(workers, training_of(run), watcher)
         missing = list(run.progress.rounds_left(run.recipe))

@@ -19,7 +19,8 @@ from aiprod_components.files.text_files import read_user_text
 
 Say = Callable[[str], object]  # prints a note for the user
 
-ANY_PROMPT_COLUMN = (*PROMPT_COLUMNS, PROMPT_LIKE_COLUMN)  # the accepted names of the prompt column, and a pattern for similar names
+# The accepted names of the prompt column. The last entry is a regular expression that matches similar names.
+ANY_PROMPT_COLUMN = (*PROMPT_COLUMNS, PROMPT_LIKE_COLUMN)
 # Two hints for error messages.
 PROMPT_COLUMN_HINT = "name the column of the prompts with --prompt-column NAME"
 PROMPT_LIST_HINT = "if each line is a prompt, write `prompt` on a line above them"
@@ -28,9 +29,9 @@ JSON_START = re.compile(r'\s*[\[{][\s{]*"')  # the start of a JSON array or obje
 JSON_PROMPT = re.compile(r'(^|[{,])\s*"(\w*prompts?|caption)"\s*:', re.IGNORECASE)  # a line of JSON with a prompt
 ALIGNMENT = re.compile(r" {3,}")  # spaces that separate aligned columns
 COLUMN_NAME = re.compile(r"(\S{1,40}( \S{1,40}){0,3})?")  # a cell that is short enough to be a column's name
-ROW_COLUMNS = {"custom_id", "seed", "index", "idx"}  # column names that mark a line as a header; they are unlikely in a prompt
-# A header may follow up to this many title lines. Further down, a line counts as a header only if it matches MENTIONS_PROMPT,
-# so that a prompt such as "hand,seed,soil" is not taken for one.
+ROW_COLUMNS = {"custom_id", "seed", "index", "idx"}  # these words are unlikely in a prompt, so they mark a line as a table's header
+# A table's header may follow up to this many title lines. Further down, a header must also match MENTIONS_PROMPT.
+# Otherwise a prompt such as "hand,seed,soil" would be taken for a header.
 TITLE_LINES = 5
 MENTIONS_PROMPT = re.compile(r"prompt|caption", re.IGNORECASE)
 # Document formats that are refused, because each of their lines would be taken for a prompt.
@@ -45,7 +46,8 @@ def read_prompt_file(
 ) -> list[Record]:
     """Read a file in the format that its extension or its first lines indicate.
 
-    `column` is the name of the prompt column, if the user gave one. Raises InvalidRequestError.
+    `column` is the name of the prompt column, if the user gave one. `ignored` has the names given with --ignore-column.
+    Raises InvalidRequestError.
     """
     ending = path.suffix.lower()
     may_be_list = ending not in (*WORKBOOK_SUFFIXES, *TABLE_SUFFIXES) and not column
@@ -53,10 +55,12 @@ def read_prompt_file(
         return records
     table = _read_sheets(path, say, column) if ending in WORKBOOK_SUFFIXES else _read_table(path, column, encoding)
     _check_unread_keys(table, path, ignored)
+    # The note says what the reader has skipped. Lines that were skipped as titles may in fact be prompts.
     if table.note:
         hint = f"; {PROMPT_LIST_HINT}" if may_be_list and table.titles else ""
         say(f"{path} {table.note}{hint}")
-    # A single line of OpenAI's batch format, {"body": {...}}, is parsed as one row with the key "body". Restore its nesting.
+    # A file with a single line of OpenAI's batch format, {"body": {...}}, looks like a JSON object whose values are rows.
+    # So the reader took "body" for the key of a row. Put that row's fields back under "body".
     return [replace(record, fields={"body": record.fields}, key="") if record.key == "body" else record for record in table.records]
 
 

@@ -1,4 +1,7 @@
-"""Record a run's settings and clips in its folder whenever it starts or resumes, and log what has changed since the last time."""
+"""Record a training run's settings and clips in the run's folder at each start, and log what differs from the previous start.
+
+Resuming a run counts as a start.
+"""
 
 import json
 import shlex
@@ -17,11 +20,13 @@ from aiprod_components.files.user_files import is_same_file, write_file
 RECIPE_FILE = "recipe.yaml"  # the run's settings
 CLIPS_FILE = "data.jsonl"  # the clips at the last start, one `Row` per line
 CHANGES_FILE = "changes.jsonl"  # one line for each start at which settings or clips had changed
-# files and folders that runs of all kinds write
+# The files and folders that both fine-tuning and pretraining write into a run's folder.
 RUN_FILES = (RECIPE_FILE, CLIPS_FILE, CHANGES_FILE, "report.html", "samples", "tensorboard", "workers.jsonl")
-NOT_COMPARED = ("video", "reason")  # a clip's name and the reason for leaving it out may change without changing the training
+# The keys of a `Row` that are ignored when two starts are compared, since their values do not affect the training.
+NOT_COMPARED = ("video", "reason")
 
-# a line of data.jsonl: a clip's name (`video`), its `digest`, the `reason` if it is left out, and its captions
+# A line of data.jsonl. It has a clip's name (`video`), its hash (`digest`) and its captions.
+# If the clip is left out of the training, `reason` says why.
 Row = Mapping[str, Any]
 
 

@@ -1,4 +1,4 @@
-"""Render the miniature's synthetic training clips on the fly. A seed decides each scene."""
+"""Render the synthetic training clips of the miniature (the demo model) on the fly. A seed decides each scene."""
 
 import random
 from collections.abc import Sequence
@@ -36,10 +36,13 @@ def render_frames_at(scenes: Sequence[Scene], *, frames: Sequence[int], size: in
 
 
 def render_crops(scenes: Sequence[Scene], *, num_frames: int, size: int, crop: int) -> UInt8[Tensor, "B T crop crop 3"]:
-    """Render each clip, and cut a square of `crop` pixels around its last object, since most of a frame is background."""
+    """Render each clip, and cut out a square of `crop` pixels around an object, since most of a frame is background.
+
+    A scene has one or two objects, which are listed in `scene.things`. The crop shows the last object of that list.
+    """
     clips = render_clips(scenes, num_frames=num_frames, size=size)
     # Each object's mean position over the clip, and the top left corner of a crop that is centred there.
     centres = positions_of(scenes, num_frames=num_frames, height=size, width=size, frame_rate=FRAME_RATE).mean(dim=1)
     corners = (centres - crop / 2).round().clamp(0, size - crop).int().tolist()
-    crop_corners = [corner[len(scene.things) - 1] for scene, corner in zip(scenes, corners, strict=True)]
+    crop_corners = [object_corners[len(scene.things) - 1] for scene, object_corners in zip(scenes, corners, strict=True)]
     return torch.stack([clip[:, y : y + crop, x : x + crop] for clip, (x, y) in zip(clips, crop_corners, strict=True)])

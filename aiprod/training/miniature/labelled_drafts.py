@@ -1,4 +1,8 @@
-"""Generate the reward model's training data: drafts (stage 1 videos) of the miniature, labelled by the rule-based judge."""
+"""Generate the training data of the miniature's reward model, a network that scores drafts.
+
+The data are drafts (videos of stage 1) that the miniature has made. Their labels come from the judge (see `judge/`),
+which measures a clip's objects by fixed rules.
+"""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -35,7 +39,7 @@ class LabelledDrafts:
 
     frames: UInt8[Tensor, "N T H W 3"]
     cover: UInt8[Tensor, "N T H W"]  # how much of each pixel the main object covers, from 0 to 255
-    faults: Float[Tensor, "N T F"]  # each frame's F defects, from 0 to 1; see `measure_frames`
+    faults: Float[Tensor, "N T F"]  # each frame's score for F kinds of defect, such as a wrong outline, from 0 to 1; see `measure_frames`
     right: Float[Tensor, " N"]  # fraction of the caption's attributes that each draft shows correctly
 
 
@@ -50,12 +54,13 @@ class DraftSet:
     def caption(self, row: int) -> Caption:
         """Return the caption of the draft with the index `row`."""
         seed = self.first + row // self.each
-        return write_caption(scenes_from_seeds([seed], mix=SceneMix())[0], language="en", rng=step_rng(13, seed))
+        scene = scenes_from_seeds([seed], mix=SceneMix())[0]
+        return write_caption(scene, language="en", rng=step_rng(13, seed))  # 13 is an arbitrary, fixed seed for the wording
 
 
 def open_drafts(folder: Path, draft_set: DraftSet, *, count: int, weights: Path) -> LabelledDrafts:
-    """Read the first `count` drafts from `folder`; make and label those that are not there."""
-    examiner = Examiner(make_family("miniature", weights=str(weights)))
+    """Read the first `count` drafts from `folder`. Missing drafts are made by the miniature with `weights`, and labelled."""
+    examiner = Examiner(make_family("miniature", weights=str(weights)))  # runs the miniature's stages in this process
 
     def make(rows: range) -> dict[str, Tensor]:
         return label_drafts(_make_drafts(examiner, draft_set, rows), [draft_set.caption(row) for row in rows])

@@ -1,4 +1,8 @@
-"""Decode the audio of spans (pieces of clips) at the model's sample rate, cache it in files, and draw random excerpts of it."""
+"""Provide the audio on which a new model is trained.
+
+A span is a piece of a clip. `AudioStore` decodes each span's audio once, at the model's sample rate, and caches it
+in a file. `AudioSource` draws random excerpts from that cache.
+"""
 
 import logging
 import random
@@ -40,7 +44,8 @@ class AudioStore:
         """Return `seconds` of a span's audio from the second `start` on, padded with silence if the span ends earlier."""
         first = round(start * self.rate)
         count = round(seconds * self.rate)
-        samples = read_cache_entry(self._file(span), name=f"the audio of {span.file.name}")["samples"][:, first : first + count].float()
+        label_in_errors = f"the audio of {span.file.name}"
+        samples = read_cache_entry(self._file(span), name=label_in_errors)["samples"][:, first : first + count].float()
         return F.pad(samples, (0, count - samples.shape[1]))
 
     def is_damaged(self, span: Span) -> bool:
@@ -59,9 +64,9 @@ class AudioStore:
         self, spans: Sequence[Span], *, watch: Callable[[int], None], warn: Callable[[str], None] = logger.warning, threads: int = 1
     ) -> None:
         """Decode and cache the audio of these spans, one clip at a time. `watch` gets the number of spans that are done."""
-        clips = (sorted(group, key=lambda span: span.start) for _, group in groupby(spans, key=lambda span: span.file))
+        spans_by_clip = (sorted(group, key=lambda span: span.start) for _, group in groupby(spans, key=lambda span: span.file))
         done = 0
-        with prefetching(partial(self._add_clip, warn=warn), clips, threads=threads) as results:
+        with prefetching(partial(self._add_clip, warn=warn), spans_by_clip, threads=threads) as results:
             for clip_spans, future in results:
                 future.result()
                 done += len(clip_spans)

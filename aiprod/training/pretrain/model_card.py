@@ -1,4 +1,7 @@
-"""Write the model card of a pretrained model. It reveals no caption and no path of the run."""
+"""Write the model card of a model that the user has pretrained.
+
+The card may be published, so it must not reveal the training captions or any local path.
+"""
 
 import shlex
 from collections.abc import Sequence
@@ -21,16 +24,17 @@ METADATA = {"license": "other", "pipeline_tag": "text-to-video", "tags": ["text-
 
 def make_model_card(run: ModelRun, quality: Quality, videos: Sequence[str]) -> str:
     """Return the model card as Markdown. `videos` are the paths of the sample videos, one for each of the recipe's prompts."""
-    # `name` is a placeholder, which publishing replaces by the repository's name.
     recipe = run.recipe
-    size = run.recipe.sized
-    name = PLACEHOLDER.decode()
+    size = run.recipe.sized  # the model's title and the configs of its networks
+    name = PLACEHOLDER.decode()  # publishing replaces this placeholder by the repository's name
     backbone = size.backbone
-    spans = run.footage.trained
-    # How many terms of the text encoder's filming vocabulary occur in the captions.
+    spans = run.footage.trained  # the pieces of clips that were used for training
+    # The text encoder learns an embedding for each of a fixed list of filming terms, such as "dolly zoom".
+    # Count the terms that occur in the captions.
     terms = count_terms(caption for span in spans for caption in span.captions)
     # A text encoder from a local folder is not named, since that would reveal a path.
     encoder = as_code(recipe.text_encoder.partition("@")[0]) if is_named(recipe.text_encoder) else "one from a folder"
+    # `recipe.weights` is set if the training started from an earlier model.
     beginning = "" if recipe.weights is None else ", beginning with an earlier model"
     earlier_knowledge = "" if recipe.weights is None else ", and what that model knew"
     with_audio = "with audio" if recipe.sound else "without audio"

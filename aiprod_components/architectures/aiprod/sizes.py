@@ -1,4 +1,4 @@
-"""Build the family of an AIPROD v2 model in one of two sizes: the full size that users train, or the miniature in this package."""
+"""Build the `Family` of an AIPROD v2 model. There are two sizes: the full size, which users train, and the built-in miniature."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -36,12 +36,16 @@ from aiprod_components.values import LatentGrid, VideoShape
 
 AUDIO_NETWORKS = ("audio_vae", "sound_stream", "vocoder")  # the audio networks; a model that lacks any of them makes silent videos
 
-MAX_DECODED_BYTES = 64 * 2**20  # max size of the decoded chunks that a long video reuses; all end up in the decoder's RAM
-# Each network's config class, and its full-size config for random weights. Networks without one need trained weights.
+# A long video is made in chunks, and some chunks are decoded early, to start the next chunk. Up to this many bytes of
+# those frames are kept for the final video. The limit exists because all of them end up in the decoder's RAM.
+MAX_DECODED_BYTES = 64 * 2**20
+# For each network: its config class, and the full-size config with which it is built for random weights.
+# A network that has no such config here exists only with trained weights.
 COMPONENTS = {
     "text_encoder": Component(TextEncoderConfig, TEXT_ENCODER),
     "vae": Component(VideoVAEConfig, VAE),
     "denoiser": Component(BackboneConfig, BACKBONE),
+    # An upsampler scales height and width by numerator / denominator, which is 2 by default. `temporal` doubles the time axis.
     "upsampler": Component(UpsamplerConfig, UPSAMPLER),
     "temporal_upsampler": Component(UpsamplerConfig, replace(UPSAMPLER, numerator=1, temporal=True)),
     "upsampler_3_2": Component(UpsamplerConfig, replace(UPSAMPLER, numerator=3, denominator=2)),
@@ -60,7 +64,7 @@ COMPONENTS = {
 def make(name: str, weights: str | None, options: BackboneOptions) -> Family:
     """Build the family `name`. `weights` is a folder, a name on the hub, `RANDOM_WEIGHTS`, or None for the built-in miniature."""
     if weights is not None:
-        check_layout(name, weights)
+        check_layout(name, weights)  # refuses a diffusers model that is given one of AIPROD v2's built-in names
     is_miniature = _is_miniature(name, weights)
     # The miniature's kernels are too small to gain from bfloat16.
     if options.precision == AUTO and (is_miniature or options.reference):

@@ -1,7 +1,7 @@
 """Declare the `diffusers` architecture, which serves Wan and the other models whose folder has diffusers' `model_index.json`.
 
-Each stage calls diffusers' own pipeline, but runs only its own part of it. Start at `pipeline.py`, which explains how, and at `kinds.py`,
-which has a row for each supported model.
+Each stage calls diffusers' own pipeline, but runs only the part that belongs to that stage, such as encoding the prompt.
+Start at `pipeline.py`, which explains how. `kinds.py` has a row for each supported model.
 """
 
 from functools import partial
@@ -14,9 +14,9 @@ from aiprod_components.stages import OPTICAL_FLOW, PROMPT_ENHANCER
 
 
 def _half_of_vae(half: str, family: Any) -> str | None:
-    """Return which half of Wan's VAE (encoder or decoder) a stage replaces by our faster one, or None if the VAE stays as it is.
+    """Return `half` ("encoder" or "decoder") if our faster code replaces that half of the VAE, and otherwise None.
 
-    The option `reference` asks for diffusers' unchanged networks.
+    Only Wan's VAE has such a replacement. The option `reference` turns it off, and keeps diffusers' networks unchanged.
     """
     is_wan = family.parts.get("vae") == ("diffusers", "AutoencoderKLWan")
     return half if is_wan and not family.options.reference else None
@@ -29,11 +29,13 @@ def _attention_of(family: Any) -> str | None:
     return f"{family.sparse.method.title} {family.sparse.sparsity}"
 
 
-# Each `StageCode` names the stage's class, and then prefixes of the model's subfolders: the stage loads every subfolder
-# whose name starts with one of them. `modification` says how the stage changes its network after loading. Stages in one
-# process share a network only if they change it alike.
+# The first argument of each `StageCode` is the stage's class. The second lists name prefixes: the stage loads every
+# subfolder of the model whose name starts with one of these prefixes.
+# `modification` returns a label for how the stage changes its network after loading. Stages in one process share a
+# network only if their labels are equal.
 ARCHITECTURE = Architecture[Family](
     name="diffusers",
+    # Accept every model with real weights. The other architectures are asked first, so this one gets only the rest.
     recognizes=lambda args: args.get("weights", RANDOM_WEIGHTS) != RANDOM_WEIGHTS,
     options=DiffusersOptions,
     make=Lazy(f"{__name__}.family:make"),

@@ -13,7 +13,7 @@ from torch import Tensor, nn
 from aiprod_components.kernels.frame_convolution import convolve_frames
 from aiprod_components.kernels.vae import activate_frames, add_shortcut
 
-WAN_VAE = "AutoencoderKLWan"
+WAN_VAE = "AutoencoderKLWan"  # the class name of Wan's VAE in diffusers
 LOOKBACK_FRAMES = 2  # frames that a causal convolution looks back
 Chunk = Float[Tensor, "_ _ _ _"]  # time, height, width, channels
 FrameCache = dict[nn.Module, Tensor]  # the cached last frames of each convolution
@@ -42,7 +42,10 @@ def run_convolution(layer: Any, x: Chunk, past: FrameCache) -> Chunk:
 
 
 def run_residual(block: Any, x: Chunk, past: FrameCache) -> Chunk:
-    """Run a residual block. Each convolution's bias is added by the fused kernel that follows it."""
+    """Run a residual block.
+
+    The two convolutions run without their biases. Each bias is added by the fused kernel that runs next.
+    """
     hidden = _activate_and_convolve(block.norm1, block.conv1, x, past)
     hidden = _activate_and_convolve(block.norm2, block.conv2, hidden, past, bias=block.conv1.bias)
     if isinstance(block.conv_shortcut, nn.Conv3d):
@@ -51,7 +54,8 @@ def run_residual(block: Any, x: Chunk, past: FrameCache) -> Chunk:
 
 
 def run_pointwise(layer: Any, x: Chunk) -> Chunk:
-    # In FP32, a GPU uses TF32 for convolutions but not for linear layers, so the convolution is used there.
+    """Run a 1x1x1 convolution, which is equivalent to a linear layer over the channels."""
+    # FP32 keeps the convolution: on a GPU, PyTorch uses the faster TF32 for convolutions, but not for linear layers.
     if x.dtype == torch.float32:
         return convolve_frames(x, layer.weight).add_(layer.bias)
     return F.linear(x, layer.weight.flatten(1), layer.bias)

@@ -12,7 +12,8 @@ from aiprod_components.stages.block_cache import BlockRunner, Streams
 
 # A route takes the real blocks, and yields the callables that the transformer's loop runs in their place.
 Route = Callable[[Iterator[Any]], Iterator[Any]]
-# The block arguments that hold tokens. As positional arguments, the video's come first and the prompt's second.
+# The names of the arguments in which a block receives tokens. Where a transformer passes them by position, the video's
+# tokens are the first argument, and the prompt's tokens are the second.
 VIDEO_ARGUMENT = "hidden_states"
 AUDIO_ARGUMENT = "audio_hidden_states"
 PROMPT_ARGUMENT = "encoder_hidden_states"
@@ -39,7 +40,7 @@ class RoutedBlocks(nn.ModuleList):
 
 @contextmanager
 def intercept_blocks(lists: Sequence[RoutedBlocks], call: Callable[..., Any]) -> Iterator[None]:
-    """Inside this context, replace each call of these blocks by `call(block, *args, **kwargs)`."""
+    """Inside this context, replace each call of a block in one of the `lists` by `call(block, *args, **kwargs)`."""
     with ExitStack() as routes:
         for each in lists:
             routes.enter_context(each.routed(lambda blocks: (partial(call, block) for block in blocks)))
@@ -51,8 +52,9 @@ def route_to_runner(
 ) -> AbstractContextManager[None]:
     """Return a context in which `runner` (see `stages/block_cache.py`) skips these blocks or caches their result.
 
-    `returns` names the token arguments that a block returns new values for, in order. `entering` maps the first
-    block's input to the input that the cache should record.
+    `returns` says what a block returns, in order. For example, (VIDEO_ARGUMENT, AUDIO_ARGUMENT) means the new video
+    tokens and the new audio tokens. `entering` takes the first block's input, and returns the input that the cache
+    should record. The default, `tuple`, leaves the input unchanged.
     """
     if runner.is_inactive:
         return nullcontext()

@@ -20,7 +20,7 @@ CAUSAL_CONVOLUTION_CLASS = "LTX2VideoCausalConv3d"  # the class name of diffuser
 
 
 class PaddedConvolution(nn.Module):
-    """Replaces diffusers' causal convolution, whose padding would return to channels-first layout."""
+    """Replaces diffusers' causal convolution, whose padding would convert the frames back to channels-first layout."""
 
     def __init__(self, conv: nn.Conv3d) -> None:
         super().__init__()
@@ -32,6 +32,7 @@ class PaddedConvolution(nn.Module):
         # The frames of padding in time: all before the video if the convolution is causal, else half on each side.
         reach = conv.kernel_size[0] - 1
         before, after = (reach, 0) if causal else (reach // 2, reach // 2)
+        # In space, `_pad` reflects a border of one pixel if the convolution asks for it. Otherwise `conv3d` pads with zeros.
         padded = _pad(x, before=before, after=after, border=int(self._reflects))
         padding = 0 if self._reflects else conv.padding
         return F.conv3d(padded, conv.weight, conv.bias, conv.stride, padding, conv.dilation, conv.groups)

@@ -1,9 +1,11 @@
-"""Support "pruned" H3 checkpoints, which have 20 instead of 33 billion weights because their modulation layers are low-rank.
+"""Support "pruned" checkpoints of the model MiniMax-H3, which have 20 instead of 33 billion weights.
 
-As a function of the noise level, the timestep embedding is a curve that spans very few dimensions. A pruned file has
-a table of points on that curve (after the activation), and small projections from those points to the modulations.
-Table and projections compute in FP32. The modules here have the same signatures, results and weight names as the
-modules that they replace.
+The saving is in the modulation (AdaLN) layers, which are low-rank. As the noise level varies, the timestep embedding
+moves along a curve that spans very few dimensions. A pruned file has a table of points on that curve, taken after the
+embedding's activation. Small linear layers project those points to the modulations.
+
+The table and the projections compute in FP32. The modules here have the same signatures, results and weight names as
+the modules that they replace.
 """
 
 from typing import Any
@@ -18,7 +20,7 @@ MODULATIONS = 6  # shift, scale and gate, for attention and for the feed-forward
 def prune(transformer: Any, *, points: int, rank: int) -> None:
     """Replace the timestep and modulation modules of a transformer whose weights are not loaded yet.
 
-    The new modules fit a table with `points` points on the curve, each of `rank` dimensions.
+    The new modules expect a table of `points` points on the curve. `rank` is the number of dimensions of a point.
     """
     transformer.time_proj = nn.Identity()
     transformer.time_embedder = CurveTable(points, rank)
@@ -43,14 +45,17 @@ class CurveTable(nn.Module):
 
 
 class CurveProjection(nn.Linear):
-    """A linear layer in FP32. As a subclass, it is exempt from FP8 quantization."""
+    """A linear layer in FP32. FP8 quantization skips it, because its type is not exactly `nn.Linear`."""
 
     def __init__(self, rank: int, outputs: int) -> None:
         super().__init__(rank, outputs, device="meta", dtype=torch.float32)
 
 
 class CurveModulation(nn.Module):
-    """Replaces the block's `adaln_proj` (`original`). Each modulation has a row for every pair of a timestep and a modality."""
+    """Computes a block's modulations from points on the curve. It replaces `original`, the block's `adaln_proj`.
+
+    Each modulation is a tensor with one row for every pair of a timestep and a modality, such as video or audio.
+    """
 
     def __init__(self, original: Any, rank: int) -> None:
         super().__init__()

@@ -1,6 +1,6 @@
-"""Turn the colour tags of a video or an image (ITU-T H.273) into an ICC profile, with which it is converted to sRGB.
+"""Turn the colour tags of a video or an image (ITU-T H.273) into an ICC profile, for converting the pixels to sRGB.
 
-This avoids FFmpeg, which takes longer to load than an image takes to read.
+FFmpeg is not used for this conversion, because loading FFmpeg takes longer than reading an image.
 """
 
 from collections.abc import Callable
@@ -11,13 +11,15 @@ from aiprod_components.media.readers.colour_profiles import Primaries, make_prof
 
 UNSPECIFIED = 2  # the tag for an unspecified matrix, primaries or transfer curve
 BT709, PAL, NTSC, SMPTE_240, BT2020, DCI_P3, DISPLAY_P3 = 1, 5, 6, 7, 9, 11, 12  # H.273's codes for colour primaries
-WIDE_GAMUTS = (BT2020, DCI_P3, DISPLAY_P3)  # wide gamuts; the other primaries are close to sRGB
+WIDE_GAMUTS = (BT2020, DCI_P3, DISPLAY_P3)  # the other primaries are close to sRGB
 LINEAR, PQ, HLG = 8, 16, 18  # H.273's codes for transfer curves
 
 # HDR reference white, which is mapped to SDR white (ITU-R BT.2408).
 PQ_WHITE_NITS = 203.0
 HLG_WHITE = 0.265  # as a fraction of the scene's peak light; this corresponds to an HLG signal of 75 %
-KNEE = 0.8  # as a fraction of reference white: light above it is compressed, so that skies and lamps keep their shape
+# The light, as a fraction of reference white, above which highlights are compressed. Clipping them would erase the
+# detail in skies and lamps.
+KNEE = 0.8
 
 # The red, green and blue of each set of primaries, as ICC profiles state them: in XYZ, adapted to the white point
 # D50.
@@ -34,6 +36,7 @@ PRIMARIES: dict[int, Primaries] = {
 @cache
 def profile_of(primaries: int, transfer: int) -> bytes | None:
     """Return the colour profile of a video's or an image's tags (ITU-T H.273), or None where sRGB is close enough."""
+    # `HDR_LIGHT`, below, maps each HDR transfer curve to a function that converts its signal to linear light.
     if transfer in HDR_LIGHT:
         return make_profile(PRIMARIES.get(primaries, PRIMARIES[BT2020]), HDR_LIGHT[transfer])
     if transfer == LINEAR:
@@ -48,9 +51,13 @@ def _compress(light: float) -> float:
 
 
 def _hlg_light(signal: float) -> float:
-    """Convert a hybrid log-gamma signal (ITU-R BT.2100) to linear light, for a display of 334 nits, whose system gamma is 1."""
-    a, b, c = 0.17883277, 0.28466892, 0.55991073
-    return _compress((signal**2 / 3 if signal <= 0.5 else (exp((signal - c) / a) + b) / 12) / HLG_WHITE)
+    """Convert a hybrid log-gamma signal (ITU-R BT.2100) to linear light.
+
+    A display of 334 nits is assumed. Its system gamma is 1, so the displayed light is proportional to the scene's light.
+    """
+    a, b, c = 0.17883277, 0.28466892, 0.55991073  # the standard's constants
+    scene_light = signal**2 / 3 if signal <= 0.5 else (exp((signal - c) / a) + b) / 12
+    return _compress(scene_light / HLG_WHITE)
 
 
 def _pq_light(signal: float) -> float:

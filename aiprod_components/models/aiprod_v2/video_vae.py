@@ -41,9 +41,10 @@ class History:
         self._past: dict[nn.Module, Tensor] = {}
 
     def window(self, layer: nn.Module, x: Tensor, *, start: Tensor, keep: int) -> Tensor:
-        """Return `x` with the frames that are cached for `layer` before it, and cache the last `keep` frames of the result.
+        """Prepend the cached frames of `layer` to the chunk `x`, and return the joined frames.
 
-        For the first chunk, `start` takes the place of the cached frames.
+        The last `keep` of the joined frames are cached for the next chunk. For the first chunk nothing is cached yet,
+        so the frames `start` are prepended instead.
         """
         seen = torch.cat([self._past.get(layer, start), x], dim=2)
         # Cloned, since a view would keep the whole chunk's activations in memory.
@@ -53,7 +54,8 @@ class History:
     def is_first(self, layer: nn.Module, x: Tensor) -> bool:
         """Return whether this is the first chunk that `layer` processes. Later calls for the layer return False."""
         first = layer not in self._past
-        self._past[layer] = x.new_empty(0)  # a view of `x` would keep its memory
+        # An empty tensor marks the layer as seen. It is a new tensor, since a view of `x` would keep `x` in memory.
+        self._past[layer] = x.new_empty(0)
         return first
 
 

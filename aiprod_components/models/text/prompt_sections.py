@@ -13,8 +13,8 @@ MARKUP = "*_#`- \t"  # Markdown characters and spaces that a language model puts
 class Section:
     """One section of a prompt."""
 
-    heading: str  # what precedes the section in the prompt that the video model reads
-    label: str  # the shorter name that the language model is told to begin the section with
+    heading: str  # begins the section in the prompt for the video model, such as "overall_soundscape:"
+    label: str  # a shorter name, such as "Sounds", with which the language model must begin the section
     request: str  # what the language model is asked to write in it
 
 
@@ -26,6 +26,7 @@ class PromptForm:
 
     def is_met_by(self, prompt: str) -> bool:
         """Return whether a prompt is in this form already, judged by whether it has any of the headings."""
+        # A heading may go on after its colon, as in "…description: [Shot 1]". Only the part up to the colon must match.
         return any(section.heading.partition(":")[0] + ":" in prompt for section in self.sections)
 
     def make_instruction(self, prompt: str) -> str:
@@ -39,13 +40,15 @@ class PromptForm:
     def read_answer(self, answer: str, *, prompt: str) -> str:
         """Turn the language model's answer into a prompt with headings. Return an empty string if the first section is missing.
 
-        An answer without any label is taken as the first section.
+        If the answer has no label at all, `repair_answer` extracts the first section from it and from the user's `prompt`.
         """
         labels = "|".join(section.label for section in self.sections)
-        answer = answer.rpartition("</think>")[2]
+        answer = answer.rpartition("</think>")[2]  # drop the language model's reasoning
+        # `pieces` alternates between a label and the text that follows it.
         _, *pieces = re.split(rf"^[{re.escape(MARKUP)}]*({labels})[*_ ]*:", answer, flags=re.IGNORECASE | re.MULTILINE)
         written = {label.lower(): " ".join(text.split()).strip(MARKUP) for label, text in zip(pieces[::2], pieces[1::2], strict=True)}
         texts = [written.get(section.label.lower(), "") for section in self.sections]
+        # A section that only repeats our request counts as empty.
         texts = ["" if text == section.request else text for text, section in zip(texts, self.sections, strict=True)]
         texts[0] = texts[0] if pieces else repair_answer(answer, prompt=prompt)
         if not texts[0]:

@@ -1,5 +1,6 @@
-"""Segment the objects of a synthetic clip, by unmixing each pixel into the background and the colours of at most two objects.
+"""Find the pixels of each object in a synthetic clip, so that the rule-based judge can compare the clip with its caption.
 
+Each pixel is explained as a mixture of the background and the colours of at most two objects.
 Frames are reduced to 64 rows first: the shapes are large, and averaging removes an autoencoder's noise.
 """
 
@@ -44,23 +45,29 @@ def find_colours(
 ) -> list[tuple[str, Tensor, float]]:
     """Return up to two palette colours that fill areas of the clip, each as (name, measured colour, distance from the palette).
 
-    `background_distance` is each pixel's colour distance from the background, and `tones` are the background's two colours.
+    `background_distance` is each pixel's colour distance from the background. `tones` are the background's dark and
+    light colours, which are equal unless the background has a pattern.
     """
     palette = torch.tensor(list(COLOURS.values()), dtype=torch.float32)
     foreground = background_distance > MIN_FOREGROUND_DISTANCE
     candidates = pixels[foreground]
     nearest = torch.cdist(candidates, palette).min(dim=1)
+    # Label each pixel with the index of its palette colour. The background and unknown colours get -1.
     label = torch.full(background_distance.shape, -1)
     label[foreground] = torch.where(nearest.values < MAX_PALETTE_DISTANCE, nearest.indices, -1)
-    block = label[:, :-1, :-1]
-    solid = (block == label[:, 1:, :-1]) & (block == label[:, :-1, 1:]) & (block == label[:, 1:, 1:])  # 2x2 blocks leave out edges
-    early = solid[: max(len(solid) // 3, 1)]  # later an object may have shrunk too far
-    counts = torch.bincount(block[: len(early)][early & (block[: len(early)] >= 0)], minlength=len(palette))
+    # Count only 2x2 blocks whose four labels are equal. This leaves out the objects' edges, where colours mix.
+    top_left = label[:, :-1, :-1]
+    solid = (top_left == label[:, 1:, :-1]) & (top_left == label[:, :-1, 1:]) & (top_left == label[:, 1:, 1:])
+    # Count only in the first third of the frames, since an object may later shrink too far.
+    early_solid = solid[: max(len(solid) // 3, 1)]
+    counts = torch.bincount(top_left[: len(early_solid)][early_solid & (top_left[: len(early_solid)] >= 0)], minlength=len(palette))
     found = {}
+    # Examine the three most frequent colours, since one of them may be only a blend of two others.
     for index in counts.argsort(descending=True)[:3].tolist():
-        if counts[index] < max(3 * len(early), 0.03 * counts.max()):
+        # A colour needs 3 blocks per frame on average, and 3 % of the count of the most frequent colour.
+        if counts[index] < max(3 * len(early_solid), 0.03 * counts.max()):
             continue
-        in_colour = solid & (block == index)
+        in_colour = solid & (top_left == index)
         contrast = background_distance[:, :-1, :-1][in_colour]
         purest = pixels[:, :-1, :-1][in_colour][contrast > 0.9 * contrast.quantile(0.9)]  # those least mixed with the background
         found[index] = purest.median(dim=0).values
