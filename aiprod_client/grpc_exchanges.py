@@ -1,6 +1,7 @@
-"""Carry `create_many` and `follow` over gRPC: each uses one bidirectional stream, which is reopened when it breaks.
+"""Implement the gRPC transport of the client's bulk methods: `create_many` creates videos, and `follow` waits for them.
 
-The classes here implement the `Exchange` protocol of `many.py`.
+Each method uses one bidirectional stream, which is reopened when it breaks. The classes here implement the `Exchange`
+protocol of `many.py`. A "key" identifies one request: its idempotency key for `create_many`, or a video's id for `follow`.
 """
 
 import threading
@@ -26,11 +27,12 @@ NextResponse = Callable[[Responses], Awaitable[Any]]  # waits for the queue's ne
 
 
 async def take_blocking(responses: Responses) -> Any:
+    """Block until the next response, for the synchronous client. It is `async` only to match `NextResponse`."""
     return responses.get()
 
 
 async def take_async(responses: Responses) -> Any:
-    # Use a separate thread limiter: this wait may take hours, and anyio's default one is shared by the whole program.
+    # Use a separate thread limiter: this wait may take hours, and the whole program shares anyio's default limiter.
     return await anyio.to_thread.run_sync(responses.get, abandon_on_cancel=True, limiter=anyio.CapacityLimiter(1))
 
 

@@ -17,8 +17,9 @@ kv_client = Lazy[Callable[[], Any]]("ray.experimental.internal_kv:internal_kv_ge
 # The client behind `serve.status()`. That public function leaves out the replicas' nodes and labels, which we need.
 serve_client = Lazy[Callable[..., Any]]("ray.serve.context:_get_global_client")
 
-# A usage tag. Serve writes it to the head when one deployment's response is first passed to another, even with usage statistics
-# off, and all routers block meanwhile. We write it at startup, so that a dispatcher's first job does not depend on the head.
+# A marker for Ray's usage statistics. Serve writes it to the head the first time that one deployment's response is
+# passed to another deployment, even if the statistics are off. All of Serve's request routers block during that write.
+# We write the marker at startup, so that a dispatcher's first job does not depend on the head.
 passed_response_tag = Lazy[Any]("ray.serve._private.usage:ServeUsageTag.DEPLOYMENT_HANDLE_TO_OBJECT_REF_API_USED")
 
 # A method of a deployment's response that waits only until a replica has accepted the call. With it, we can wait for the
@@ -29,19 +30,23 @@ accepted_call = "_fetch_future_result_async"
 # only after the constructor has run.
 deployment_config = "_deployment_config"
 
-# Serve's gRPC server accepts no interceptors, and replaces the handlers of every service that is added to it. The first method
-# lets a service keep its own handlers. The second builds Serve's handler, which forwards an RPC of a `grpc_kind` to a replica.
-keep_handlers = "add_passthrough_service"
-make_handler = "service_handler_factory"
+# Serve's gRPC server accepts no interceptors, and replaces the handlers of every service that is added to it.
+# We need our own handlers around Serve's, so we use two methods of that server, and an enum.
+keep_handlers = "add_passthrough_service"  # lets a service keep its own handlers
+make_handler = "service_handler_factory"  # builds Serve's handler, which forwards an RPC to a replica
+# The enum that tells `make_handler` whether an RPC's requests and responses are streams.
 grpc_kind = Lazy[Callable[[str], Any]]("ray.serve._private.proxy_request_response:gRPCStreamingType")
 
-# The key, and namespace, under which the head stores the dashboard's address. If it is missing, Ray Train repeatedly waits 40 s.
+# The head stores the dashboard's address under this key, in a namespace of the same name. If the entry is missing,
+# Ray Train repeatedly waits 40 s for it. So we store an empty address when there is no dashboard.
 dashboard_key = "dashboard"
 
-# The only JobConfig option that keeps the current folder off the workers' import path without changing their working folder.
+# A JobConfig option that keeps the current folder off the workers' import path, where a user's module could shadow ours.
+# It is the only option that does so without changing the workers' working folder.
 without_current_folder = "_client_job"
 
-# The logger that reports the dashboard's port as taken. `without_dashboard` in `local/cluster.py` takes that port on purpose.
+# The logger that complains when the dashboard's port is in use. We filter out that message, because `without_dashboard`
+# in `local/cluster.py` occupies the port on purpose, to keep the dashboard from starting.
 services_logger = "ray._private.services"
 
 # The wrappers by which Serve's controller adds bounds and delays to an autoscaling policy. A benchmark simulates with them.

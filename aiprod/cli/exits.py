@@ -25,7 +25,8 @@ BAD_INPUT = 2
 HIDE_BARS_VARIABLE = "HF_HUB_DISABLE_PROGRESS_BARS"  # the environment variable that hides the progress bars of downloads
 RESTART_WAIT_SECONDS = 600.0  # how long a command waits for its server to restart in the middle of a job
 
-# Hints by error subcode. They replace the API's hints, which name headers and routes instead of commands.
+# Advice to print with an error, by the error's subcode. The API's own advice names HTTP headers and routes, so it is
+# replaced by advice that names commands and options.
 HINTS: dict[str, str] = {
     Subcode.FILTER_MISSING: "name jobs by their ids, --tenant, --model or the like, or add --all",
     Subcode.KEY_MISSING: "set AIPROD_API_KEY to one, which `aiprod keys create TENANT` makes",
@@ -57,7 +58,7 @@ def first_given_option(options: Mapping[str, object]) -> str | None:
 def quietly() -> Iterator[None]:
     """Hide progress, hints and download bars while the block runs."""
     with ExitStack() as stack:
-        stack.callback(setattr, err, "quiet", err.quiet)
+        stack.callback(setattr, err, "quiet", err.quiet)  # restore the current value when the block ends
         err.quiet = True
         if HIDE_BARS_VARIABLE not in os.environ:
             os.environ[HIDE_BARS_VARIABLE] = "1"

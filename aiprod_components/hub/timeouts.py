@@ -25,17 +25,18 @@ def install_timeouts() -> None:
         client = get_session()
         if _add_timeouts not in client.event_hooks["request"]:
             client.event_hooks["request"].append(_add_timeouts)
-            # The library replaces its client after a refused connection and after a fork.
+            # The library builds a new client after a refused connection and after a fork. Make each new client a copy
+            # of this client, so that it has the hook too.
             template = copy.copy(client)
             set_client_factory(lambda: copy.copy(template))
 
 
 def _add_timeouts(request: "Request") -> None:
-    """Fill in the timeouts that a request lacks. They limit each idle period, not a whole transfer."""
+    """Fill in the timeouts that a request lacks. A timeout limits the time without traffic, not the whole transfer."""
     from huggingface_hub import constants
 
     if request.method in ("GET", "HEAD"):
-        seconds = constants.HF_HUB_ETAG_TIMEOUT
+        seconds = constants.HF_HUB_ETAG_TIMEOUT  # the library's setting for requests of metadata
     else:
         seconds = max(constants.HF_HUB_DOWNLOAD_TIMEOUT, WRITE_SECONDS)
     given = request.extensions.get("timeout", {})

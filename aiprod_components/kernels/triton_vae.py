@@ -1,4 +1,8 @@
-"""Implement the fused operations of `vae.py` in Triton. One program computes all channels of several pixels, in FP32."""
+"""Implement the fused VAE operations of `vae.py` as Triton kernels.
+
+Each Triton program computes all channels of several pixels, in FP32.
+"""
+
 # Triton infers the types of a kernel's parameters.
 # pyright: reportMissingParameterType=false, reportUnknownParameterType=false, reportUntypedFunctionDecorator=false
 # ruff: noqa: N803
@@ -11,13 +15,16 @@ from torch import Tensor
 
 from aiprod_components.kernels.vae import MIN_NORM
 
-NUMBERS = 2048  # values that one program computes
+VALUES_PER_PROGRAM = 2048  # rows times padded channels
 
 
-# All frames are flattened to rows of `WIDTH` channels, one row per pixel. `x` has `new_rows` rows. `past`, the frames
-# that a causal convolution has cached, has `past_rows`. The outputs are `joined` and `next_past`. `gamma` is the
-# norm's weight, `scale` is sqrt(WIDTH), and `minimum` is the norm's lower bound. A program computes `ROWS` rows, each
-# padded to `BLOCK` channels.
+# All frames are flattened to rows of `WIDTH` channels, one row per pixel.
+#   x, new_rows        the new frames, and their number of rows
+#   past, past_rows    the earlier frames that a causal convolution has cached, and their number of rows
+#   joined, next_past  the outputs: the past frames followed by the activated new frames, and the last `past_rows` of these
+#   gamma, scale       the norm's weight, and sqrt(WIDTH)
+#   minimum            the norm's lower bound
+#   ROWS, BLOCK        the rows that one program computes, and WIDTH rounded up to a power of two
 @triton.jit(do_not_specialize=["new_rows", "past_rows"])
 def _activate_frames(
     x,
@@ -36,29 +43,29 @@ def _activate_frames(
 ):
     """Append SiLU(RMSNorm(x + bias)) to the past frames, and copy the last frames out as the next call's past."""
     row = tl.program_id(0).to(tl.int64) * ROWS + tl.arange(0, ROWS)[:, None]  # a row is one pixel of `joined`
-    at = tl.arange(0, BLOCK)[None, :]
-    inside = (at < WIDTH) & (row - past_rows < new_rows)
+    channel = tl.arange(0, BLOCK)[None, :]
+    in_bounds = (channel < WIDTH) & (row - past_rows < new_rows)
     is_new = row >= past_rows
-    values = tl.load(x + (row - past_rows) * WIDTH + at, mask=inside & is_new, other=0.0).to(tl.float32)
-    values += tl.load(bias + at, mask=at < WIDTH, other=0.0).to(tl.float32)
+    values = tl.load(x + (row - past_rows) * WIDTH + channel, mask=in_bounds & is_new, other=0.0).to(tl.float32)
+    values += tl.load(bias + channel, mask=channel < WIDTH, other=0.0).to(tl.float32)
     values *= scale / tl.maximum(tl.sqrt(tl.sum(values * values, axis=1)), minimum)[:, None]
-    values *= tl.load(gamma + at, mask=at < WIDTH, other=0.0).to(tl.float32)
-    earlier = tl.load(past + row * WIDTH + at, mask=inside & (row < past_rows), other=0.0).to(tl.float32)
+    values *= tl.load(gamma + channel, mask=channel < WIDTH, other=0.0).to(tl.float32)
+    earlier = tl.load(past + row * WIDTH + channel, mask=in_bounds & (row < past_rows), other=0.0).to(tl.float32)
     values = tl.where(is_new, values / (1 + tl.exp(-values)), earlier)
-    tl.store(joined + row * WIDTH + at, values, mask=inside)
-    tl.store(next_past + (row - new_rows) * WIDTH + at, values, mask=inside & (row >= new_rows))
+    tl.store(joined + row * WIDTH + channel, values, mask=in_bounds)
+    tl.store(next_past + (row - new_rows) * WIDTH + channel, values, mask=in_bounds & (row >= new_rows))
 
 
 @triton.jit(do_not_specialize=["rows"])
 def _add_shortcut(x, bias, shortcut, rows, WIDTH: tl.constexpr, ROWS: tl.constexpr, BLOCK: tl.constexpr):
     """Add the bias and the shortcut to `x`, in place."""
     row = tl.program_id(0).to(tl.int64) * ROWS + tl.arange(0, ROWS)[:, None]
-    at = tl.arange(0, BLOCK)[None, :]
-    inside = (at < WIDTH) & (row < rows)
-    values = tl.load(x + row * WIDTH + at, mask=inside, other=0.0).to(tl.float32)
-    values += tl.load(bias + at, mask=at < WIDTH, other=0.0).to(tl.float32)
-    values += tl.load(shortcut + row * WIDTH + at, mask=inside, other=0.0).to(tl.float32)
-    tl.store(x + row * WIDTH + at, values, mask=inside)
+    channel = tl.arange(0, BLOCK)[None, :]
+    in_bounds = (channel < WIDTH) & (row < rows)
+    values = tl.load(x + row * WIDTH + channel, mask=in_bounds, other=0.0).to(tl.float32)
+    values += tl.load(bias + channel, mask=channel < WIDTH, other=0.0).to(tl.float32)
+    values += tl.load(shortcut + row * WIDTH + channel, mask=in_bounds, other=0.0).to(tl.float32)
+    tl.store(x + row * WIDTH + channel, values, mask=in_bounds)
 
 
 def activate_frames(x: Tensor, bias: Tensor, gamma: Tensor, past: Tensor) -> tuple[Tensor, Tensor]:
@@ -83,5 +90,5 @@ def _launch(kernel: Any, *args: Any, over: Tensor) -> None:
     """Run a kernel for all pixels of a tensor, on that tensor's GPU."""
     width = over.shape[-1]
     block = 1 << (width - 1).bit_length()
-    rows = max(NUMBERS // block, 1)
+    rows = max(VALUES_PER_PROGRAM // block, 1)
     kernel[(triton.cdiv(_rows(over), rows),)](*args, WIDTH=width, ROWS=rows, BLOCK=block)

@@ -1,4 +1,4 @@
-"""Find a family's LoRAs by name, and describe and read their files, which may change while it is served."""
+"""Find a family's LoRAs by name, and describe and read their files. The files may change while the server runs."""
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -19,15 +19,15 @@ from aiprod_components.lora.trained import LoraRun, find_run, key_of_weights, pu
 if TYPE_CHECKING:
     from aiprod_components.lora.files import Lora
 
-# Inside `listing_loras_once`: each family's LoRAs, by id(family). An entry also holds the family itself, so that its
-# id cannot be reused.
+# The cache of `listing_loras_once`. It maps id(family) to the family and its LoRAs by name. Holding the family keeps
+# Python from reusing its id for another object.
 _listed = ContextVar[dict[int, tuple["LoraLookup", dict[str, LoraFile]]]]("listed")
 
 
 @contextmanager
 def listing_loras_once() -> Iterator[None]:
     """Cache each family's list of LoRAs inside the block. Planning asks for that list often, and each listing checks every file."""
-    token = _listed.set(_listed.get({}))
+    token = _listed.set(_listed.get({}))  # a nested block shares the outer block's cache
     try:
         yield
     finally:
@@ -41,7 +41,7 @@ class LoraLookup:
     name: str
     weights: Path | None  # the folder of the model's weights, if it has one
     lora_folder: Path | None  # a folder with further LoRAs
-    hub_names: Mapping[Path, HubName]  # the hub's name for each local file that stands for a LoRA on the hub
+    hub_names: Mapping[Path, HubName]  # for each local path of a file or folder from the Hugging Face Hub, its name on the Hub
 
     @property
     def lora_files(self) -> dict[str, Path]:
@@ -49,12 +49,15 @@ class LoraLookup:
 
     @property
     def lora_family(self) -> str:
-        """The family name in the header of a LoRA that was trained on this model."""
+        """The family name that training writes into the file header of a LoRA for this model."""
         return self.name
 
     @cached_property
     def lora_keys(self) -> tuple[str, ...]:
-        """The keys under which training publishes LoRAs for this model: the model's name, and a hash of where its weights come from."""
+        """The keys under which the LoRAs that were trained for this model are stored on this machine.
+
+        The first key is the model's name. The second is a hash of the repository or folder of its weights, if it has any.
+        """
         if self.weights is None:
             return (self.name,)
         source = repository_of(self.weights) or str(self.weights.resolve())

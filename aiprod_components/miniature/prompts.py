@@ -12,14 +12,15 @@ from aiprod_components.miniature.vocabulary import PLACEHOLDER_MARK, STOP_WORDS,
 from aiprod_components.models.text.languages import find_language
 from aiprod_components.words import WORDS
 
-# If no lexicon knows all words of a prompt, each language gets a score. It loses one point per letter of the words that it does
-# not know. Short words match many languages by chance, so the following points are added.
+# If no lexicon knows all words of a prompt, the language with the highest score is chosen. A language loses one point
+# for each letter of the words that its lexicon lacks. That alone is unreliable, because short words occur in many
+# languages by chance. So these points are added to the score:
 DETECTED_BONUS = 6  # for the language that `find_language` detects
 ENGLISH_BONUS = 4  # for English
 FOREIGN_LETTER_SCORE = -2  # for each letter outside the language's alphabet
-# The slots: the kinds of attribute that the lexicons have phrases for. If a phrase is in two slots, the later slot
-# wins. The phrases of the first slots must be parsed since they contain colours or shapes that are not meant as such,
-# as in "dark blue" and "in a circle".
+# A slot is a kind of attribute that a prompt can name. A lexicon lists phrases for each slot. If a phrase is listed in
+# two slots, the later slot wins. Some phrases contain a colour or a shape that does not describe an object, such as the
+# background "dark blue" and the motion "in a circle". Their slots are parsed so that "blue" and "circle" are not misread.
 SLOTS = ("camera", "motion", "relation", "background", "pattern", "colour", "shape")
 
 

@@ -1,8 +1,10 @@
 """Find out whether a connection from this machine comes from the user who runs the server, called the owner.
 
-Linux reports which user a TCP socket belongs to. There root counts as the owner too, since root can read the data folder
-anyway. Under WSL, a Windows program has no Linux socket, and counts as the owner. macOS tells a user only about the
-sockets of that user's own processes, so those are searched for the connection.
+Without API keys, the server answers only its owner. The check depends on the operating system:
+
+- Linux reports which user a TCP socket belongs to. Root counts as the owner too, since root can read the data folder anyway.
+- Under WSL, a Windows program has no Linux socket, and counts as the owner.
+- macOS shows a user only the sockets of that user's processes. So we search the owner's processes for the connection.
 
 Nothing is cached: another user can take a client's port once its connection has ended.
 """
@@ -20,8 +22,9 @@ from urllib.parse import unquote
 
 from deployments.addresses import Address, is_loopback, parse_ip
 
-# The front, our layer in Serve's proxy, tells the ingress under this key whether the client is the owner.
-IS_OWNER_KEY = "aiprod.owner"  # a key of the ASGI scope, and of gRPC's `auth_context`
+# The front (our code in Serve's proxy) checks whether the client is the owner. It passes the result to the ingress under
+# this key: in the ASGI scope for HTTP, and in `auth_context` for gRPC.
+IS_OWNER_KEY = "aiprod.owner"
 IS_LINUX = sys.platform == "linux"
 IS_WSL = "microsoft" in platform.release().lower()
 
@@ -35,8 +38,8 @@ DIAG_REQUEST = struct.Struct("=BB2xI36sIQ")  # family, protocol, states, ports a
 ENDPOINTS = struct.Struct("!HH16s16s")  # source port, destination port, source address, destination address
 DIAG_RESPONSE = struct.Struct("=BB6x16s40xII")  # family, state, address, user, inode
 ERROR_CODE = struct.Struct("=i")  # the error number in an error message
-NO_COOKIE = 2**64 - 1
-LOOPBACK_INTERFACE = 1
+NO_COOKIE = 2**64 - 1  # INET_DIAG_NOCOOKIE: the query does not name the kernel's id of a socket
+LOOPBACK_INTERFACE = 1  # the interface index of `lo`
 ESTABLISHED, LISTEN = 1, 10  # TCP states
 CONNECTED = 1 << ESTABLISHED  # bit mask of the states that a query matches
 PROC_TCP_TABLES = (Path("/proc/net/tcp"), Path("/proc/net/tcp6"))  # the fallback where sock_diag is not available

@@ -1,8 +1,10 @@
-"""Pass the pending work of queued and running jobs from dispatchers to Serve's controller, through Ray's key-value store.
+"""Tell the autoscaler how much work the queued and running jobs still need.
 
-"Live work" is that pending work, in seconds for each deployment. Each Serve application has one record of it. The
-record names the application's own deployments by their plain names. Deployments of other applications that the same
-jobs need are named APPLICATION.DEPLOYMENT.
+This "live work" is measured in seconds for each deployment. Dispatchers write it to Ray's key-value store, one record
+for each Serve application. The autoscaling policy reads the record in Serve's controller.
+
+A record names a deployment of its own application plainly, such as `denoiser`. If the same jobs also need a deployment
+of another application, the record names it APPLICATION.DEPLOYMENT.
 
 The controller has no access to the database. It imports this module, so import neither torch nor the pipelines here.
 """
@@ -20,22 +22,19 @@ log = logger(__name__)
 
 
 class Group(NamedTuple):
-    """Describes jobs that still need the same stages: their number, and their total seconds of work at each stage.
+    """Describes jobs that still need the same stages."""
 
-    `horizon` is the seconds within which the jobs of a batch should be done. It is 0 for other jobs.
-    """
-
-    jobs: float
-    seconds: Mapping[str, float]
-    horizon: float = 0.0
+    jobs: float  # the number of jobs
+    seconds: Mapping[str, float]  # for each stage, the seconds of work that these jobs still need in total
+    horizon: float = 0.0  # for the jobs of a batch, the seconds from now in which they should be done; 0 for other jobs
 
 
-LiveWork = tuple[Group, ...]  # each job is in one group; a stage that no job needs is in none
+LiveWork = tuple[Group, ...]  # each job is in exactly one group; a stage that no job needs does not appear
 
 
 def to_text(work: LiveWork, *, at: float) -> str:
     """Serialize a record as JSON. The time `at` makes each write differ, so a reader can tell that the record is fresh."""
-    groups = [[jobs, {stage: round(spent, 3) for stage, spent in seconds.items()}, horizon] for jobs, seconds, horizon in work]
+    groups = [[jobs, {stage: round(total, 3) for stage, total in seconds.items()}, horizon] for jobs, seconds, horizon in work]
     return json.dumps({"at": at, "work": groups})
 
 

@@ -1,4 +1,4 @@
-"""Deliver the webhook events that are due: sign them (Standard Webhooks), post them, and schedule a retry if that fails."""
+"""Send pending webhook events to the users' URLs: sign each event, post it, and schedule a retry if that fails."""
 
 import asyncio
 import base64
@@ -23,7 +23,9 @@ log = logger(__name__)
 
 MAX_CONCURRENT = 128  # concurrent deliveries; a receiver that does not respond holds its slot until the timeout
 TIMEOUT_SECONDS = 15.0  # for one POST to a receiver
-LEASE_SECONDS = 60.0  # no other dispatcher takes a delivery for this long: the timeout, plus time for the database
+# A dispatcher claims an event for this long, so that no other dispatcher sends it too. This covers the POST's timeout,
+# plus time to record the outcome in the database.
+LEASE_SECONDS = 60.0
 MAX_TRIES = 12  # spread over about five hours, unless the receiver asks for longer pauses
 GONE = 410  # the HTTP status by which a receiver stops the retries of an event
 

@@ -1,4 +1,7 @@
-"""Store each tenant's scheduling weight and limits, and provide the lock that serializes what a tenant creates."""
+"""Store each tenant's scheduling weight and limits.
+
+This module also has the lock that makes a tenant create its jobs, batches and files one at a time.
+"""
 
 import math
 from dataclasses import asdict, dataclass
@@ -16,7 +19,7 @@ MIN_GAP_SECONDS = 1e-6  # min seconds between the creation times of two rows of 
 
 @dataclass(frozen=True)
 class Tenant:
-    """The settings of one tenant; None means the default of `QueueArgs`."""
+    """The settings of one tenant. A setting that is None takes its default from the server's config (`QueueArgs`)."""
 
     tenant: str
     weight: float | None = None  # its share of the replicas, relative to other tenants
@@ -28,18 +31,19 @@ class Tenant:
 TENANT_COLUMNS = [tenants.c[name] for name in Tenant.__dataclass_fields__]
 # Insert or replace a tenant's settings.
 PUT = Upsert(tenants, lambda new: {column.name: new[column.name] for column in TENANT_COLUMNS})
-# The tenant's next creation time: now, but at least MIN_GAP_SECONDS after its previous one.
+# The creation time of the tenant's next job, batch or file: now, but at least MIN_GAP_SECONDS after the previous creation.
 NEXT_TIME = {"last_created_at": later_of(tenants.c.last_created_at + MIN_GAP_SECONDS, Clock())}
-# Lock the tenant's row by writing that time into it. The row is created if it is missing.
+# Lock the tenant's row in `tenants` by writing NEXT_TIME into it. The row is created if it is missing.
 LOCK = Upsert(tenants, lambda new: NEXT_TIME, returning=(tenants.c.last_created_at,), last_created_at=Clock())
 # Tenants that an operator has stopped from running jobs.
 HELD_TENANTS = select(tenants.c.tenant).where(tenants.c.max_running == 0)
 
 
 def lock_tenant(connection: Connection, tenant: str) -> float:
-    """Lock a tenant's row until the commit. Return a creation time that is later than all of the tenant's earlier ones.
+    """Lock a tenant's row until the commit. Return a creation time that is later than any returned for this tenant before.
 
-    The lock makes the tenant's limits exact. The rising times ensure that a client who lists page by page misses no row.
+    With the lock, two concurrent requests cannot both pass a limit that has room for only one. With rising creation
+    times, a new row always sorts after the existing rows, so a client that lists them page by page misses none.
     """
     return LOCK(connection, {"tenant": tenant}).scalar_one()
 

@@ -11,25 +11,31 @@ from deployments.messages.step_file import to_bytes
 from deployments.replica.result_cache import ResultCache
 from deployments.storage.artifacts import state_key
 
-INTERVAL_SECONDS = 10.0  # seconds of work between checkpoints, and so the most that a crash loses
+INTERVAL_SECONDS = 10.0  # seconds of work between checkpoints; a crash loses about this much work at most
 
 
 class SamplerCheckpoint:
-    """Reads and writes one call's checkpoint. It is stored beside the call's result, and belongs to the same jobs."""
+    """Reads and writes one call's checkpoint.
+
+    The checkpoint is stored beside the call's result. The jobs that own the result also own the checkpoint.
+    A draft uses the same kind of state: its job stops the sampler early and stores the state, and a later job resumes there.
+    """
 
     def __init__(self, job: ForJob, cache: ResultCache) -> None:
         self._artifacts = job.artifacts
         self._key = state_key(job.scope, job.identity)
         self._cache = cache
-        self._may_exist = job.is_repeated  # whether the store may have a checkpoint
-        self._draft = job.draft  # `paused`: the key at which to store a draft's state; `begun`: the key to resume a draft from
+        self._may_exist = job.is_repeated  # whether the store may have a checkpoint, as after an earlier try of this call
+        # Two optional keys in the artifact store. A draft's job stores its state at `job.draft.paused`.
+        # A job that finishes a draft reads the state from `job.draft.begun`.
+        self._draft = job.draft
         self._work_seconds_at_write = 0.0  # the call's seconds of work at its last checkpoint
         self.found: TensorTree | None = None  # the state to resume from, after `find`
 
     def find(self) -> None:
-        """Read the state to resume from into `found`.
+        """Look for a state to resume from, and put it into `found`.
 
-        That is an earlier try's checkpoint. Without one, a job that finishes a draft resumes from the draft's saved state.
+        The checkpoint of an earlier try comes first. If there is none, a job that finishes a draft uses the draft's state.
         """
         if self._may_exist:
             with suppress(MissingArtifactError, UnavailableError):

@@ -17,24 +17,25 @@ class _Waiter:
 
     priority: JobPriority
     since: float  # time of arrival, by the monotonic clock
-    expected: float  # the task's cost, which the policy takes for seconds of work
-    size: int  # how much of the gate's size the task occupies
+    expected: float  # the task's cost; the policy treats it as seconds of work
+    size: int  # the number of slots that the task occupies
     admitted: asyncio.Event = field(default_factory=asyncio.Event)
     job: Hashable = field(default_factory=object)  # unique, so each task counts as a job of its own
     stage_id: str = ""  # the policy's name for a stage; unused at a gate
 
 
 class Gate:
-    """A weighted semaphore for one event loop: the sizes of the admitted tasks add up to at most `size`.
+    """A semaphore with `size` slots, for one event loop. A task occupies one or more slots.
 
-    Tenants share the gate by the cost of their tasks and by their weight. A task that is larger than the gate passes alone.
+    Waiting tasks are admitted fairly: each tenant gets a share of the total task cost in proportion to its scheduling
+    weight. A task that needs more slots than the gate has is admitted when the gate is empty.
     """
 
     def __init__(self, size: int) -> None:
         self._size = size
-        self._inside = 0  # total size of the admitted tasks
+        self._inside = 0  # the number of slots that the admitted tasks occupy
         self._waiters = list[_Waiter]()
-        self._history = History()
+        self._history = History()  # the policy's record of how much each tenant has been served
 
     @asynccontextmanager
     async def turn(self, priority: JobPriority, *, cost: float = 1.0) -> AsyncIterator[None]:
@@ -46,7 +47,7 @@ class Gate:
             self.leave()
 
     async def enter(self, priority: JobPriority, *, cost: float = 1.0, size: int = 1) -> None:
-        """Wait for a slot, and hold it until `leave`."""
+        """Wait for `size` slots, and hold them until `leave`."""
         waiter = _Waiter(priority, time.monotonic(), cost, size)
         self._waiters.append(waiter)
         self._admit()

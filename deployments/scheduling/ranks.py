@@ -1,16 +1,18 @@
 """Assign the ranks (GPUs) of a multi-GPU replica to its calls, one sampler step at a time.
 
-A call runs on a subgroup, which is a range of the replica's ranks. The calls of the most urgent job class divide
-all ranks among them, so a lone call gets the whole group.
-Ranks are handed out repeatedly, each time to the tenant that has the fewest for its weight. The tenant uses them in this order:
+A call runs on a subgroup, which is a range of the replica's ranks. Only the calls of the most urgent job class (a
+job's priority level) get ranks. These calls share all ranks, so a lone call gets the whole replica.
 
-1. Calls with a deadline, the earliest first: each gets the fewest ranks that meet its deadline.
-   Calls that can no longer meet their deadline come after these, and ask for the whole group.
-2. Calls without a deadline, by urgency: each gets its `min_ranks`.
-3. The call with the fewest ranks moves to the next larger subgroup.
+Ranks are handed out in rounds. Each round serves the tenant with the fewest ranks relative to its scheduling weight.
+The ranks go to that tenant's calls in this order:
 
-All functions are pure. A caller asks `assign_ranks` whenever a step ends or a call arrives,
-starts the steps that it returns, and records each with `policy.charge`.
+1. Calls with a deadline, the earliest first. Each gets the fewest ranks that meet its deadline.
+   Calls that can no longer meet their deadline come next, and ask for all ranks.
+2. Calls without a deadline, the most urgent first. Each gets its `min_ranks`.
+3. If ranks are still left, the call with the fewest ranks moves to the next larger subgroup.
+
+All functions are pure. The replica calls `assign_ranks` whenever a step ends or a call arrives. It then starts the
+returned steps, and charges each step to its tenant with `policy.charge`.
 """
 
 import math
@@ -22,13 +24,16 @@ from aiprod_components.stages.distributed.subgroup_sizes import subgroup_sizes, 
 from deployments.scheduling.policy import level_leads, rank
 from deployments.scheduling.state import History, Waiting
 
-# Aim to finish in this fraction of the time until a deadline: more ranks are less efficient, and changing ranks
-# takes time.
+# Plan to finish within this fraction of the time until a deadline. The margin is needed because a call does not speed
+# up in proportion to its ranks, and because moving to other ranks takes time.
 DEADLINE_FRACTION = 0.8
 
 
 class RankedCall(Waiting, Protocol):
-    """Describes a call in a multi-GPU replica. The inherited `expected` is its seconds of work left, if it had all ranks."""
+    """Describes a call in a multi-GPU replica.
+
+    The inherited property `expected` is the seconds that the call would still need if it ran on all ranks.
+    """
 
     @property
     def due(self) -> float:
@@ -47,7 +52,7 @@ class RankedCall(Waiting, Protocol):
 
     @property
     def is_computing(self) -> bool:
-        """Whether that step is still under way."""
+        """Whether the call's latest step is still running."""
         ...
 
 
@@ -55,13 +60,14 @@ R = TypeVar("R", bound=RankedCall)
 
 
 def assign_ranks(calls: Sequence[R], history: History, *, count: int, now: float) -> tuple[list[tuple[R, range]], History]:
-    """Return the calls that begin a step now, each with its ranks; and the new history.
+    """Return the calls that begin a step now, each with its ranks. Also return the updated `history`.
 
-    `calls` includes those that are computing. Ranks stay idle while the rest of their new subgroup ends its steps.
+    `calls` includes the calls that are computing. `history` records how much work each tenant has received. `count` is
+    the replica's number of ranks. A call begins only when its whole subgroup is free, so some ranks may idle until then.
     """
     first_class = min(call.priority.job_class for call in calls)
     most_urgent = [call for call in calls if call.priority.job_class == first_class]
-    history = level_leads(most_urgent, history)
+    history = level_leads(most_urgent, history)  # so that a tenant saves up no credit while it has no calls
     busy = {number for call in calls if call.is_computing for number in call.ranks}
     placed = _assign_subgroups(divide_ranks(most_urgent, history, count=count, now=now), busy, count=count)
     return [(call, ranks) for call, ranks in placed if not call.is_computing and busy.isdisjoint(ranks)], history

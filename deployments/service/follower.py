@@ -30,19 +30,22 @@ class EndedVideos(TypedDict):
     ended: Annotated[
         list[Video], Field(description=f"Completed, failed or cancelled videos: the {MAX_VIDEOS_PER_RESPONSE} that ended first, at most.")
     ]
-    missing: Annotated[list[str], Field(description="The ids of which you have no video.")]
+    missing: Annotated[list[str], Field(description="The ids that match none of your videos.")]
 
 
 class FollowedJobs:
-    """Tracks the jobs of one tenant that one call waits for. Each is reported once, and then forgotten."""
+    """Tracks the jobs that one API call waits for. All belong to one tenant.
+
+    The caller adds job ids with `add`, and collects ended jobs with `take`. Each job is returned once, and then forgotten.
+    """
 
     def __init__(self, jobs: JobStore, watcher: Watcher, tenant: str) -> None:
         self._jobs = jobs
         self._watcher = watcher
         self._tenant = tenant
-        self._ids: dict[str, None] = {}  # in the order of their arrival
-        self._due: set[str] = set()  # jobs that may have ended, which `take` reads next
-        self.has_news = asyncio.Event()  # set when `take` may find something
+        self._ids: dict[str, None] = {}  # the followed ids, in the order in which they were added
+        self._due: set[str] = set()  # the ids that `take` must look up next, because their jobs may have ended
+        self.has_news = asyncio.Event()  # set when there are ids to look up
 
     def __len__(self) -> int:
         return len(self._ids)
@@ -57,7 +60,8 @@ class FollowedJobs:
             raise InvalidRequestError(f"ids has a text of {len(longest)} characters; send ids such as video_0123…", field="ids")
         self._ids |= dict.fromkeys(ids)
         self._watcher.follow(filter(VIDEO_ID.fullmatch, ids), self._mark_due)
-        for job_id in ids:  # it may have ended already, or be another tenant's
+        # Look up each new id once: its job may have ended already, or may belong to another tenant.
+        for job_id in ids:
             self._mark_due(job_id)
 
     def close(self) -> None:

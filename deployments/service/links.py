@@ -37,9 +37,11 @@ class VideoLinks(TypedDict):
 
     id: Annotated[str, Field(description="The video's id.")]
     object: Literal["video.links"]
-    expires_at: Annotated[int, Field(description="Deleting the video or revoking the key ends them earlier.")]
-    ends_with_key: Annotated[bool, Field(description="Whether `expires_at` is when the API key expires.")]
-    video: Annotated[str, Field(description="The finished file, also of an image or of audio.")]
+    expires_at: Annotated[
+        int, Field(description="When the links expire, in Unix time. Deleting the video or revoking the API key ends them earlier.")
+    ]
+    ends_with_key: Annotated[bool, Field(description="Whether the links expire together with the API key, at `expires_at`.")]
+    video: Annotated[str, Field(description="The URL of the finished file: a video, an image or audio.")]
     thumbnail: str
     spritesheet: str
     preview: str

@@ -26,9 +26,10 @@ from deployments.storage.artifacts import ArtifactStore, upload_key
 
 # Fields that are included even if they equal the default. If left out, they would be drawn at random or derived from the media.
 ALWAYS_INCLUDED_FIELDS = ("prompt", "seed", "num_frames", "frame_rate", "width", "height")
-# For each media field of a stored request: the client's field that sets its strength.
+# A stored request keeps a strength inside its media field, but clients send the strength in a separate field.
+# This maps each media field to that separate field.
 STRENGTHS = {"image": "image_strength", "reference_video": "reference_strength"}
-# For each stored name of a kind of media: the name that clients see.
+# Maps the kinds of media, as the database spells them, to the names that clients see.
 KINDS = {"picture": "image", "footage": "video", "sound": "audio"}
 # The request fields that configure the sampler.
 SAMPLER_FIELDS = ("num_inference_steps", "guidance_scale", "guidance_scale_2", "flow_shift", "boundary_ratio", "sampler", "scheduler")
@@ -50,14 +51,14 @@ class StoredRequest(TypedDict):
 
     id: str
     object: Literal["video.request"]
-    path: Annotated[str, Field(description="Where to POST it: `/v1/videos`, or the route of extensions or remixes.")]
-    fields: Annotated[Fields, Field(description="Its body, without the settings that are the model's defaults.")]
+    path: Annotated[str, Field(description="The path to POST the request to: `/v1/videos`, or the path for extensions or remixes.")]
+    fields: Annotated[Fields, Field(description="The request's body, without the settings that equal the model's defaults.")]
     files: Annotated[
         dict[str, str],
-        Field(description="The files to send with it as a form: `image`, `video` or `audio`, by their names."),
+        Field(description="The files to upload with the request, in a form. Maps each file's name to `image`, `video` or `audio`."),
     ]
-    steps: Annotated[list[StoredStep] | None, Field(description="Its plan; null if the model now refuses it.")]
-    max_extension_seconds: Annotated[float, Field(description="How much an extension can add; 0 if there can be none.")]
+    steps: Annotated[list[StoredStep] | None, Field(description="The request's plan; null if the model now refuses the request.")]
+    max_extension_seconds: Annotated[float, Field(description="The most seconds that an extension can add; 0 if none is possible.")]
 
 
 @listing_loras_once()

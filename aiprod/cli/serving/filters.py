@@ -19,10 +19,10 @@ Since = Annotated[
     str | None,
     typer.Option(
         metavar="TIME",
-        help="From 2026-11, 2026-11-30, 2026-11-30T08:00 (UTC) or 2h ago.",
+        help="Only jobs from this time on: 2026-11, 2026-11-30, 2026-11-30T08:00 (UTC), or 2h for two hours ago.",
     ),
 ]
 Until = Annotated[
     str | None,
-    typer.Option(metavar="TIME", help="Up to this time. A month or a day is included."),
+    typer.Option(metavar="TIME", help="Only jobs up to this time. A month or a day includes all of that month or day."),
 ]

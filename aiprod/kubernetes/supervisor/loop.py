@@ -3,13 +3,14 @@
 KubeRay upgrades a service by starting a *pending* Ray cluster beside the *active* one, and then switching over.
 The loop runs at every change, and every few seconds during an upgrade. Each round does the following:
 
-1. Repair pods. Replace a head whose autoscaler has exited, keep API requests away from GPU pods, and end a deleted pod at
-   once if it never started.
-2. Start a new cluster when environment variables change, and keep the old values for the other clusters.
-3. Abort an upgrade whose spec the active cluster already runs; that is how a rollback looks to KubeRay.
-   Also abort an upgrade whose broken head keeps KubeRay from seeing a later change.
-4. Choose the *favoured* cluster: the pending one if its API runs and it has not failed, otherwise the active one.
-   Give the favoured cluster the GPUs that it waits for, and remove clusters that were replaced or abandoned.
+1. Repair pods. Replace a head whose autoscaler has exited. Keep API requests away from GPU pods. If a pod is being
+   deleted and has never started, skip its grace period.
+2. Start a new cluster when the pods' environment variables change. The existing clusters keep their old values.
+3. Abort an upgrade if the active cluster already runs the same spec. This happens when a user rolls back.
+   Also abort an upgrade if the pending cluster's head is broken and keeps KubeRay from seeing a newer spec.
+4. Choose the *favoured* cluster. This is the pending cluster if its API runs and it has not failed, and otherwise the
+   active cluster. Move GPUs from the other clusters to the favoured cluster as it needs them. Remove *retiring*
+   clusters, which are the clusters that were replaced or given up.
 5. Replace an active cluster that has lost Ray's state.
 
 All essential state is stored in Kubernetes objects, so a restarted supervisor can continue at any point.
@@ -33,9 +34,11 @@ from aiprod.kubernetes.supervisor.lost_state import CHECK_SECONDS, StateWatch
 from aiprod.kubernetes.supervisor.watcher import watch_service
 
 POLL_SECONDS = 3.0  # polling interval during a change; Kubernetes sends no events about jobs and replicas
-APPLY_SECONDS = 10.0  # the wait after a ConfigMap changes, since a change of the RayService may follow in the same apply
-# A pending cluster is given up if KubeRay has not seen a change for this long. That normally takes seconds, unless the
-# pending cluster's head does not answer.
+# After a ConfigMap changes, wait this long before starting a new cluster. The same `kubectl apply` may also change the
+# RayService, and both changes should start only one cluster.
+APPLY_SECONDS = 10.0
+# Give up a pending cluster if KubeRay has not observed the RayService's newest spec after this long. KubeRay normally
+# needs only seconds, but hangs if the pending cluster's head does not answer.
 UNOBSERVED_SECONDS = 60.0
 
 
@@ -47,15 +50,18 @@ class Supervisor:
         self._namespace = namespace
         self._name = name
         self._say = say
-        self._errors: dict[str, str] = {}  # the last error for each subject, so that it is logged only once
-        self._changed_variables_timer = ConditionTimer()  # how long the variables have differed from the head's
+        self._errors: dict[str, str] = {}  # the last error about each pod, cluster or task, so that it is logged only once
+        # How long the environment variables in the ConfigMaps have differed from those that the spec was made for.
+        self._changed_variables_timer = ConditionTimer()
         self._unobserved_timer = ConditionTimer()  # how long KubeRay has not seen the current spec
-        self._state_watches: dict[str, StateWatch] = {}  # one entry, under the active cluster's name
+        # Detects a loss of Ray's state. There is one entry, under the active cluster's name.
+        self._state_watches: dict[str, StateWatch] = {}
         self._nodes: dict[str, Resources | None] = {}  # caches each node's resources; None if they cannot be read
         self._is_downloading = False  # whether weights are being downloaded
-        self.is_idle = False  # whether nothing is to do until an object changes
+        self.is_idle = False  # whether the loop has nothing to do until a Kubernetes object changes
         self._favoured_pending: str | None = None  # the pending cluster's name, if it is favoured
-        # By the giving cluster's name, the favoured cluster's name, and whether the giving cluster is retiring.
+        # The transfers of GPUs to the favoured cluster, one for each other cluster.
+        # The key is (the other cluster's name, the favoured cluster's name, whether the other cluster is retiring).
         self._transfers: dict[tuple[str, str, bool], GPUTransfer] = {}
 
     def run(self, *, on_round: Callable[[], None]) -> NoReturn:

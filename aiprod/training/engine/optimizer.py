@@ -7,7 +7,8 @@ import torch
 from torch import Tensor, nn
 
 MOMENTUM = 0.95
-NEWTON_SCHULZ_STEPS = 5  # Newton-Schulz iterations, with the coefficients below (Jordan et al. 2024)
+# The Newton-Schulz iteration maps each singular value s to LINEAR * s + CUBIC * s^3 + QUINTIC * s^5 (Jordan et al. 2024).
+NEWTON_SCHULZ_STEPS = 5
 LINEAR = 3.4445
 CUBIC = -4.7750
 QUINTIC = 2.0315
@@ -34,6 +35,7 @@ class Muon(torch.optim.Optimizer):
                 if not self.state[matrix]:
                     self.state[matrix]["momentum_buffer"] = torch.zeros_like(matrix.grad)
                 momentum = self.state[matrix]["momentum_buffer"].lerp_(matrix.grad, 1 - MOMENTUM)
+                # Nesterov momentum: mix the gradient in once more. A convolution kernel is flattened to a matrix.
                 update = orthogonalize(matrix.grad.lerp(momentum, MOMENTUM).flatten(start_dim=1), self._dtype)
                 matrix.mul_(1 - group["lr"] * group["weight_decay"])
                 # The factor 0.2 * sqrt(longer side) gives the update the RMS of a typical AdamW update.

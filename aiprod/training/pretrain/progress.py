@@ -1,5 +1,6 @@
 """Track a pretraining run's progress in its folder: which parts have ended, their steps left, and their latest weights.
 
+A model is trained part by part. A part is a network such as the VAE, or one phase of the denoiser's training (`parts.py`).
 A round is one stretch of training of a part. A part that has ended gets another round when it is given more steps.
 
     runs/NAME/PART/            checkpoints while it trains, log.jsonl, samples/, then weights/ and result.json
@@ -27,17 +28,19 @@ WEIGHTS = "weights"
 SAMPLES = "samples"
 MODEL = "model"
 SET_ASIDE = "set-aside"  # folder for parts that were started over
-CACHE = "cache"
-CACHE_SUBFOLDERS = ("latents", "captions", "sounds")  # subfolders of the cache
-TRAJECTORIES = "trajectories"  # folder of the teacher's trajectories, beside the distilled part's weights
-NEW_MODEL_CARD = "card"  # folder for a new model card, used if the user has edited the one in the output folder
+CACHE = "cache"  # folder for training data that is computed once and reused
+CACHE_SUBFOLDERS = ("latents", "captions", "sounds")
+TRAJECTORIES = "trajectories"  # folder for the teacher model's sampling trajectories during distillation, beside WEIGHTS
+NEW_MODEL_CARD = "card"  # folder for a new model card, if the user has edited the card in the output folder
 INSTALLED_FILE = "installed.json"  # digests of the files that the run has written into the model's folder
 PATH_FILE = ".place"  # holds the run's own path at its last start, so that a copy of the folder can be recognized
-ANEW_FILE = "anew.txt"  # lists the parts of the last `--anew`
-INITIAL_WEIGHTS = "text"  # folder of the initial weights: the text encoder, or a whole model
+ANEW_FILE = "anew.txt"  # lists the parts that the user last started over, with the option `--anew`
+# The folder of the weights that the run starts from. Despite its name, it holds either the text encoder or a whole model.
+INITIAL_WEIGHTS = "text"
 # Everything that pretraining adds to a run's folder.
 RUN_ENTRIES = (*PARTS, INITIAL_WEIGHTS, MODEL, CACHE, SET_ASIDE, ANEW_FILE, NEW_MODEL_CARD, INSTALLED_FILE, PATH_FILE)
-ADAPTING_FRACTION = 0.1  # fraction of its steps for which a part is retrained after a network that it works with has changed
+# If a part is trained further, the parts that work with it must adapt. Each is trained again for this fraction of its steps.
+ADAPTING_FRACTION = 0.1
 
 
 class Result(Strict):
@@ -45,9 +48,10 @@ class Result(Strict):
 
     steps: int  # the part's total steps in the recipe, over all rounds so far
     held_out: dict[str, float]  # the losses on held-out clips
-    psnr: float | None = None  # only for the VAE, as is `ssim`
+    psnr: float | None = None  # `psnr` and `ssim` are measured only for the VAE
     ssim: float | None = None
-    serial: int = 0  # position among the finished rounds of all parts; for equal values, the order of PARTS decides
+    # Numbers the rounds of all parts in the order in which they ended. Rounds with equal numbers follow the order of PARTS.
+    serial: int = 0
 
 
 @dataclass(frozen=True)

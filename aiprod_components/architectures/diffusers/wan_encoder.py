@@ -1,8 +1,9 @@
 """Encode video with the VAE of Wan 2.1 or 2.2, computing repeated frames only once.
 
-Image-to-video encodes one image followed by identical empty frames. The encoder's receptive field is too long to drop them. But once a
-layer's whole receptive field holds identical frames, its output repeats too, and need not be computed. The early layers, which cost most,
-reach that point soon.
+For image-to-video, Wan encodes one image followed by many identical empty frames. The empty frames cannot be dropped,
+because the encoder's receptive field in time is too long. But each single layer looks only a few frames back. Once a
+layer sees only identical frames, its output repeats too, and need not be computed again. The early layers cost the
+most, and reach that point soon.
 """
 
 import math
@@ -22,28 +23,30 @@ from aiprod_components.architectures.diffusers.pipeline import as_encoded
 from aiprod_components.architectures.diffusers.wan_layers import Chunk, FrameCache
 from aiprod_components.kernels.frame_convolution import convolve_frames
 
-FRAMES_PER_LATENT = 4  # video frames in each latent frame but the first
+FRAMES_PER_LATENT = 4  # video frames in each latent frame; the first latent frame holds only one
 
 
 @dataclass
 class _Layer:
-    """One encoder layer, with its state during one video. It looks `reach` frames back, and outputs one frame for every `stride`."""
+    """One encoder layer, with its state during one video."""
 
     run: Callable[[Chunk, FrameCache], Chunk]
-    reach: int
-    stride: int = 1
+    reach: int  # how many earlier input frames an output frame depends on
+    stride: int = 1  # input frames for each output frame
     last: Tensor | None = None  # its latest output frame
 
     def advance(self, x: Chunk, equal: int, past: FrameCache) -> tuple[Chunk, int]:
         """Encode the next chunk of frames, or repeat the last output frame if the result is known to equal it.
 
-        `equal` is the number of identical frames at the end of the layer's input so far. Return the output chunk, and
-        the number of identical frames at the end of the output.
+        `equal` is the number of identical frames at the end of the layer's input so far, including the chunk `x`.
+        `past` caches earlier frames for the causal convolutions. Return the output chunk, and the number of identical
+        frames at the end of the output so far.
         """
+        # From here on, `equal` counts output frames. They are identical if they depend only on the identical input frames.
         equal = max(math.ceil((equal - self.reach) / self.stride), 0)
-        count = len(x) // self.stride
-        if self.last is not None and equal > count:
-            return self.last.expand(count, -1, -1, -1), equal
+        output_frames = len(x) // self.stride
+        if self.last is not None and equal > output_frames:  # the identical frames cover this chunk, and `last` too
+            return self.last.expand(output_frames, -1, -1, -1), equal
         output = self.run(x.contiguous(), past)
         self.last = output[-1:].clone() if equal else None
         return output, equal

@@ -26,15 +26,17 @@ from aiprod_components.kernels.float8 import (
 from aiprod_components.lora.weight_changes import LowRank
 
 MIN_PRESERVED_FRACTION = 0.9  # round to nearest if that preserves at least this fraction of the LoRA's change
-CHUNK_VALUES = 2**18  # values processed at a time, to fit the CPU's cache; also the sample that decides how a layer is rounded
+# The number of weight values that are processed at a time, chosen to fit the CPU's cache. A sample of about this size
+# also decides whether a layer is rounded to nearest or stochastically.
+CHUNK_VALUES = 2**18
 
 
 @dataclass(frozen=True)
 class Fusion:
     """A LoRA that is to be added to a network's weights.
 
-    `layers` names the layers that it changes, and `read` returns the low-rank factors for one of them. The sums are
-    computed on `device`. `lora` is a string that identifies the LoRA's content.
+    `layers` names the layers that the LoRA changes. `read(layer)` returns the low-rank factors for a layer. They are
+    added to the weights on `device`. `lora` is a string that identifies the LoRA's content.
     """
 
     layers: Collection[str]
@@ -44,27 +46,30 @@ class Fusion:
 
     @property
     def origin(self) -> str:
-        """The cache key of the fused weights. It includes the device's model, since devices round sums differently."""
+        """The cache key of the fused weights. It includes the GPU's model name, since GPUs round sums differently."""
         kind = torch.cuda.get_device_name(self.device) if self.device.type == "cuda" else self.device.type
         return f"{self.lora} {kind}"
 
     def fuse(self, layer: str, weight: Tensor) -> Tensor:
         """Return a layer's weight with the LoRA added, in RAM."""
         fused = weight.to(self.device, copy=True)
-        with matmul_precision(FULL):  # also where a Python caller has chosen TF32
+        with matmul_precision(FULL):  # full FP32, even if the program that calls us has enabled TF32
             fused += self._factors(layer, weight.dtype).delta().to(weight.dtype)
         return fused.cpu()
 
     def fuse_in_float8(self, layer: str, weight: Float[Tensor, "M K"]) -> tuple[Tensor, Float[Tensor, "M 1"]]:
         """Return a layer's weight with the LoRA added, in FP8 with its row scales, in RAM."""
-        if is_on_grid(weight[:1]):  # whether the weight came from an FP8 file; one row rules out most weights
-            pair = self._factors(layer, weight.dtype)
-            rounded = _fuse_if_erased(weight.to(self.device), pair.up, pair.down.double(), name=layer)
-            if rounded is not None:
-                return rounded
+        # Only a weight from an FP8 file may need stochastic rounding. Checking one row rules out most other weights cheaply.
+        if is_on_grid(weight[:1]):
+            factors = self._factors(layer, weight.dtype)
+            stochastically_rounded = _fuse_if_erased(weight.to(self.device), factors.up, factors.down.double(), name=layer)
+            if stochastically_rounded is not None:  # None means that rounding to nearest is good enough
+                return stochastically_rounded
         return quantize_weight(self.fuse(layer, weight))
 
     def _factors(self, layer: str, dtype: torch.dtype) -> LowRank:
+        """Return a layer's low-rank factors on `device`, in `dtype`."""
+        # `nn.Identity()` is a dummy: `placed` takes a layer, which `LowRank` ignores.
         return self.read(layer).placed(nn.Identity(), lambda factor: factor.to(self.device, dtype))
 
 

@@ -1,4 +1,7 @@
-"""Define the ways of decoding a modular model's latents to frames. Each model's row in `kinds.py` names one."""
+"""Define the ways to decode latents to frames, for models that run as diffusers' modular pipelines.
+
+The table of supported models in `kinds.py` says which way each model uses.
+"""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -17,10 +20,13 @@ ReportProgress = Callable[[], None]  # reports progress, and raises if the job i
 
 
 class Decoding(Protocol):
-    """A way to decode latents. `blocks` are the pipeline steps of the decoder stage (see `blocks.py`)."""
+    """A way to decode latents.
+
+    A modular pipeline is a sequence of "blocks". The parameter `blocks` holds the blocks of the decoder stage.
+    """
 
     def working_bytes(self, vae: Any, video: VideoShape) -> float:
-        """Estimate the peak device memory of `frames`, in bytes."""
+        """Estimate the peak device memory that the method `frames` needs, in bytes."""
         ...
 
     def frames(
@@ -28,8 +34,8 @@ class Decoding(Protocol):
     ) -> Iterator[Float[Tensor, "1 3 t H W"]]:
         """Yield the decoded frames in pieces, with values from 0 to 1.
 
-        `watch` is called regularly during long work. A decoding that cuts its own tiles passes them to
-        `decode_tiles`, which may divide them among ranks.
+        Call `watch` regularly during long work, to report progress and to notice a cancellation. A decoding that cuts
+        the latents into tiles itself passes the tiles to `decode_tiles`, which may divide them among ranks.
         """
         ...
 
@@ -41,9 +47,9 @@ class WholeVideoDecoding:
     COPIES = 3  # copies of the video that exist while the block scales its pixels
 
     def working_bytes(self, vae: Any, video: VideoShape) -> float:
-        tile = video.num_frames * min(video.height, vae.tile_sample_min_height) * min(video.width, vae.tile_sample_min_width)
+        tile_pixels = video.num_frames * min(video.height, vae.tile_sample_min_height) * min(video.width, vae.tile_sample_min_width)
         # The larger of two peaks: one tile's activations beside the RGB video, or all copies of that video.
-        return vae.dtype.itemsize * max(self.VALUES_PER_PIXEL * tile + 3 * video.pixels, 3 * self.COPIES * video.pixels)
+        return vae.dtype.itemsize * max(self.VALUES_PER_PIXEL * tile_pixels + 3 * video.pixels, 3 * self.COPIES * video.pixels)
 
     def frames(
         self, blocks: Blocks, latents: Tensor, watch: ReportProgress, decode_tiles: DecodeTiles
@@ -54,7 +60,10 @@ class WholeVideoDecoding:
 
 
 class ClipDecoding:
-    """Decodes clip by clip and cross-fades them, as MiniMax-H3's VAE does. Its own block would hold all clips in FP32."""
+    """Decodes a video in short, overlapping clips and cross-fades them, as MiniMax-H3's VAE does.
+
+    The pipeline's decoder block is not used, because it would hold all clips in FP32 at once.
+    """
 
     COPIES = 4  # FP32 copies of a clip that exist while its tiles are joined
     VALUES_PER_LATENT = 24  # values that a decoder block holds for each latent, in multiples of the decoder's width

@@ -1,4 +1,7 @@
-"""Run the sandbox's child process: read tasks from stdin, and write their answers to stdout in order.
+"""Decode untrusted uploads in the sandbox's child process. The parent's side is `client.py`.
+
+The child reads tasks from stdin, and writes their answers to stdout in order. A task is a file and the name of a
+"reader", the method that decodes the file.
 
 The child first imports everything, then drops its privileges and reports that it is ready. Only then does it read uploads.
 """
@@ -32,7 +35,8 @@ def serve(*, cpu_seconds: int, memory_bytes: int, only_images: bool = False, has
         tasks.append((header, source.read(header["bytes"])))
     for header, data in tasks:
         answers = _answers(getattr(readers, header["kind"]), Upload(data, header["field"]), header["arguments"])
-        # A trial only tests a reader on an intact file (see `client.py`), so it sends just the last answer.
+        # A trial runs a reader on a known intact file, to check that the reader works. The parent then needs no decoded
+        # data, only the last answer, which tells whether the reader failed.
         for answer, payload in [_outcome(answers)] if header["is_trial"] else answers:
             send(sink, answer, payload)
         sink.flush()

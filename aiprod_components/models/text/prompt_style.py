@@ -18,35 +18,37 @@ _FILE = "prompt_style.toml"
 _MARKUP = "*_`\"'“”„«»「」『』 \t"  # what language models put around an answer
 STEM_LETTERS = 3  # words that begin with this many equal letters count as forms of one word
 WORD = re.compile(rf"[^\W\d_]{{{STEM_LETTERS},}}")  # a word of at least `STEM_LETTERS` letters
-SPACED_SCRIPTS = ("LATIN", "CYRILLIC", "GREEK")  # the scripts in which prompt and answer are compared by words; in others, by characters
+# In these scripts, a prompt and its answer are compared word by word. Other scripts are compared by characters.
+SPACED_SCRIPTS = ("LATIN", "CYRILLIC", "GREEK")
 SENTENCE = re.compile(r".+?(?:[.!?।؟][\"”]?(?:\s+|$)|[。！？]\s*|$)")  # one sentence with its final punctuation, in any script
 LABEL = re.compile(r"^(?:\d+[.)]\s|[-•#]+\s|(?:\w+ ){0,2}prompt\W*:)[\s*_\"“]*", re.IGNORECASE)  # a bullet, number or "Prompt:"
 # Matches English remarks that a language model addresses to its reader ("Sure", "I hope"), or copies from the
 # instruction.
 REMARK = re.compile(r"\b(?:I|[Aa]s an AI|Hope|[Pp]rompts?|[Ss]orry|Sure|[Ll]et me)\b|<\w+>|^Style\b|[:：]$")
 MIN_OVERLAP = 0.5  # an answer with a smaller fraction of the prompt's words is off topic
-REQUESTED_LENGTH_FRACTION = (
-    0.9  # fraction of the byte limit that the instruction asks for, since a language model does not count its letters
-)
+# The instruction asks for only this fraction of the byte limit, since a language model cannot count its letters.
+REQUESTED_LENGTH_FRACTION = 0.9
 
 
 def make_instruction(prompt: str, *, before: Sequence[str], max_bytes: int) -> str:
-    """Return the instruction to rewrite `prompt` in the style of the guide, in at most `max_bytes`.
+    """Return the instruction to rewrite `prompt` in the style of the guide. The answer should fit into `max_bytes`.
 
-    `before` are the prompts of a long video's earlier chunks, which the new prompt must continue.
+    A long video has one prompt for each chunk. `before` lists the earlier prompts, which the new prompt must continue.
     """
     style = _style()
     language = find_language(prompt)
     line = _one_line(prompt)
+    guide_characters = style["characters"]  # the style guide's own limit
     # Convert the byte limit to characters, at the prompt's own number of bytes per character.
-    characters = min(style["characters"], int(REQUESTED_LENGTH_FRACTION * max_bytes * len(line) / max(len(line.encode()), 1)))
-    wanted = style["language_unknown"] if language is None else style["language_known"].format(language=language.name)
+    fitting_characters = REQUESTED_LENGTH_FRACTION * max_bytes * len(line) / max(len(line.encode()), 1)
+    max_characters = min(guide_characters, int(fitting_characters))
+    language_rule = style["language_unknown"] if language is None else style["language_known"].format(language=language.name)
     return (
         style["continue" if before else "enhance"]
         .strip()
         .format(
-            rules="\n".join(f"- {rule.format(characters=characters)}" for rule in style["rules"]),
-            language=wanted,
+            rules="\n".join(f"- {rule.format(characters=max_characters)}" for rule in style["rules"]),
+            language=language_rule,
             before="\n".join(f"{number}. {_one_line(text)}" for number, text in enumerate(before, start=1)),
             prompt=line,
             task=style["task"].strip(),

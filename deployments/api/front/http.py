@@ -1,4 +1,6 @@
-"""Apply admission control to HTTP requests, and send their files, as a middleware of Serve's proxy.
+"""Apply admission control to HTTP requests, and send large files to clients, as a middleware of Serve's proxy.
+
+Our code in the proxy is called the "front". For a download, the ingress only names the file, and the front sends it.
 
 Serve finds the middleware through RAY_SERVE_HTTP_PROXY_CALLBACK_IMPORT_PATH.
 """
@@ -23,7 +25,8 @@ from deployments.api.peer_users import IS_OWNER_KEY, is_owners_request
 from deployments.service.file_ranges import FILE_RANGE_KEY, VIA_FRONT_KEY
 from deployments.service.problems import problem_of
 
-# The paths of health checks, which have their own admission queue. Both patterns allow a path prefix.
+# The paths of health checks, which have their own admission queue. Paths with /v1/ belong to the API, and never match.
+# This pattern and the next also match if the server runs below a path prefix.
 HEALTH_PATH = re.compile(r"(?!.*/v1/).*/(healthz|readyz|health)")
 # The paths of requests that may block for a long time, for example until a video is done.
 BLOCKING_PATH = re.compile(r"/v1/(videos/(sync|wait|[^/]+/(stream|cancel))|images/generations)$")

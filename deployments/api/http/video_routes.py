@@ -26,7 +26,7 @@ from deployments.service.videos import Created, VideoService
 from deployments.storage.file_names import content_disposition
 
 MAX_WAIT_SECONDS = 300.0  # max seconds that a GET may wait for its video
-# The response of OpenAI's routes for characters, which this server does not implement.
+# OpenAI's API can store "characters", subjects that are reused across videos. This server does not, and responds with this error.
 NO_CHARACTERS = Problem(404, "characters are not supported; describe them in the prompt, or use a LoRA", code="not_supported")
 
 
@@ -39,14 +39,16 @@ class VideoRoutes:
 
     def routes(self) -> list[Route]:
         """Return the routes. Order matters: a fixed path such as /v1/videos/sync precedes /v1/videos/{video_id}."""
+        # These variables describe the routes for the OpenAPI document. First come the responses.
         video = {JSON: schema_ref("Video")}
         created = openapi_responses(video, *CREATE_ERRORS)
-        made = openapi_responses(FILE_CONTENT, *CREATE_ERRORS, headers=FILE_HEADERS)
+        finished_file = openapi_responses(FILE_CONTENT, *CREATE_ERRORS, headers=FILE_HEADERS)
         page = openapi_responses({JSON: schema_ref("VideoPage")}, 404)
         ended = openapi_responses({JSON: schema_ref("EndedVideos")}, *BODY_ERRORS)
         deleted = openapi_responses({JSON: schema_ref("DeletedVideo")}, 404)
         planned = openapi_responses({JSON: schema_ref("VideoPlan")}, *BODY_ERRORS, 404)
-        absent = {status: answer for status, answer in openapi_responses({}, 404).items() if status != 200}
+        only_404 = {status: answer for status, answer in openapi_responses({}, 404).items() if status != 200}
+        # Then come the request bodies. The first schema is for a JSON body, and the second for a multipart form.
         request = openapi_body("VideoRequest", "VideoForm")
         edit = openapi_body("EditRequest", "EditForm")
         extension = openapi_body("ExtensionRequest", "ExtensionRequest")
@@ -56,12 +58,12 @@ class VideoRoutes:
         return [
             Route("POST", "/v1/videos", self.create_video, WRITE, created, request),
             Route("GET", "/v1/videos", self.list_videos, READ, page),
-            Route("POST", "/v1/videos/sync", self.generate_video, WRITE, made, request),
+            Route("POST", "/v1/videos/sync", self.generate_video, WRITE, finished_file, request),
             Route("POST", "/v1/videos/edits", self.edit_video, WRITE, created, edit),
             Route("POST", "/v1/videos/extensions", self.extend_video, WRITE, created, extension),
             Route("POST", "/v1/videos/wait", self.wait_for_videos, READ, ended, openapi_body("VideoIds")),
-            Route("POST", "/v1/videos/characters", self.create_character, READ, absent),
-            Route("GET", "/v1/videos/characters/{character_id}", self.get_character, READ, absent),
+            Route("POST", "/v1/videos/characters", self.create_character, READ, only_404),
+            Route("GET", "/v1/videos/characters/{character_id}", self.get_character, READ, only_404),
             Route("GET", video_path, self.get_video, READ, openapi_responses(video, 404)),
             Route("GET", f"{video_path}/request", self.get_request, READ, openapi_responses({JSON: schema_ref("StoredRequest")}, 404)),
             Route("DELETE", video_path, self.delete_video, WRITE, deleted),

@@ -1,13 +1,13 @@
-"""Migrate the tables of the job database. Processes that start together do so one at a time.
+"""Migrate the tables of the job database, with Alembic. If several processes start together, they take turns.
 
-Each revision is a file in `versions`. A test compares their result with `tables.py`, and prints any difference.
+Each revision is a file in `versions`. A test checks that the revisions produce the tables of `tables.py`.
 There are no downgrades: to roll back, restore a backup.
 
-An older release of the server may keep running during a migration. So a revision does only one of two things: it alters
-tables that are in use, which must be quick, or it fills new tables, which may take minutes.
+An older release of the server may keep running during a migration, and altering a table blocks its queries. So a
+revision either alters tables that are in use, and is quick, or fills new tables, and may take minutes. It never does both.
 
-On PostgreSQL, each revision has its own transaction. On SQLite, all revisions share one transaction, so that the file
-is backed up only once, in the state that the older release left.
+On PostgreSQL, each revision has its own transaction. On SQLite, all revisions share one transaction. So the database
+file is backed up only once, before the first revision changes it.
 """
 
 import time
@@ -37,7 +37,8 @@ IN_USE = ("55P03", "40P01")  # SQLSTATE codes: lock timeout; deadlock
 def migrate(engine: Engine, *, database_name: str, before: Callable[[str], None] | None = None) -> None:
     """Create the tables, or migrate them to the newest revision. `database_name` appears in error messages.
 
-    `before` is called with the current revision before each migrating transaction, while no other process can migrate.
+    `before` is a callback that runs before each transaction that migrates. It gets the database's current revision.
+    No other process can migrate while it runs.
     Raises ConfigError if a newer version of the server has changed the tables.
     """
     tries = 1
@@ -63,7 +64,7 @@ def create_tables(engine: Engine, *, database_name: str) -> None:
 
 
 def read_revision(connection: Connection, *, database_name: str) -> str | None:
-    """Return the database's revision, or None if it has no tables. Raises ConfigError for that of a newer version."""
+    """Return the database's revision, or None if it has no tables. Raises ConfigError if a newer server wrote the revision."""
     found = MigrationContext.configure(connection).get_current_revision()
     if found is not None and found not in list_revisions():
         raise ConfigError(

@@ -1,7 +1,10 @@
-"""Run one call in a replica: fetch and prepare its inputs, compute on the device, then finish, publish or cache the result.
+"""Run one call in a replica, from its inputs to its result.
 
-The event loop only waits, so health checks and cancellations are answered in every phase.
-Nothing counts as done before the last phase, so a job loses only this call if the process dies.
+The phases are: fetch the inputs, prepare the call on the host, compute it on the device, and finish it on the host.
+Then a job's final video is published (written to the artifact store), and the result may go into the result cache.
+
+Threads do the heavy work. The event loop only waits for them, so it answers health checks and cancellations in every
+phase. Nothing counts as done before the last phase, so a job loses only this call if the process dies.
 """
 
 import asyncio
@@ -53,8 +56,8 @@ class Resources:
     replica: str  # the replica's id, for receipts
     gpus: int  # the number of GPUs that the replica uses; 0 on a CPU
     thread: StageThread  # the compute thread
-    dispatcher: PeerDeployment  # gets the progress reports
-    presets: Mapping[SwappableStage, PresetPrompts]  # prompt embeds that were computed in advance
+    dispatcher: PeerDeployment  # receives the reports: messages about a call's start, progress and end
+    presets: Mapping[SwappableStage, PresetPrompts]  # for each stage, the prompt embeddings that were computed in advance
     count_step: Callable[[], None]  # called after each sampler step or other part of a call
     cache: ResultCache = field(default_factory=ResultCache)
     # Threads for the calls of a stage that only waits for remote servers.
@@ -64,8 +67,8 @@ class Resources:
 class CallRun:
     """Takes one call through its phases. Create it in the event loop.
 
-    `spans` records the phases for the trace. The event `must_yield` is set when this call should stop to let a more
-    urgent call have the replica (`suspects.py`).
+    `spans` records the phases for the trace. The event `must_yield` tells this call to stop, so that a more urgent call
+    can have the replica. `suspects.py` sets it while isolating a job that may have crashed a replica.
     """
 
     def __init__(
@@ -79,7 +82,7 @@ class CallRun:
         self._host = resources.thread.host  # the CPU threads that prepare and finish calls
         self._cache = resources.cache
         self._is_computed = False  # whether the phase on the device has ended
-        # Only a job's call has checkpoints and reports.
+        # Only a call that belongs to a job has checkpoints, and sends reports to the dispatcher.
         self._checkpoint: SamplerCheckpoint | None = None
         self._reporter: JobReporter | None = None
         if order.job is not None:

@@ -1,6 +1,7 @@
-"""Measure what `best_of` gains and costs with the miniature. It samples several drafts (stage 1 videos) and refines the best.
+"""Measure what the request option `best_of` gains and costs on the miniature, our demo model.
 
-All measures here read the same videos, which are made once.
+With `best_of`, a job samples several drafts (stage 1 videos) and refines only the best draft.
+The videos are generated once, and all `measure_*` functions here share them.
 """
 
 import time
@@ -52,13 +53,14 @@ class Trial:
     """Holds the results for one prompt."""
 
     outcomes: dict[int, Outcome]  # the finished video, by the number of drafts (1 or DRAFTS)
-    right: dict[str, float]  # for each way to choose a draft, the fraction of attributes that the chosen draft shows correctly
+    # For each way to choose a draft: the fraction of the prompt's attributes, such as colour, that the chosen draft gets right.
+    right: dict[str, float]
 
 
 def measure_best_of(examiner: Examiner, *, count: int) -> Metrics:
     """Compare videos made from one draft with videos made from the best of DRAFTS, for the same prompts and seeds.
 
-    Times are relative to the denoiser's time for one draft.
+    `count` is the number of prompts. Times are multiples of the denoiser's time for one draft.
     """
     trials = _trials(examiner, count)
 
@@ -66,8 +68,8 @@ def measure_best_of(examiner: Examiner, *, count: int) -> Metrics:
         return sum(trial.outcomes[drafts].seconds.get(stage, 0.0) for trial in trials)
 
     def row(drafts: int) -> Metrics:
-        making, scoring = (round(seconds(drafts, stage) / seconds(1, "denoiser"), 2) for stage in ("denoiser", "reward"))
-        return summarize([trial.outcomes[drafts].sample for trial in trials]) | {"time": making, "reward_time": scoring}
+        denoiser_time, reward_time = (round(seconds(drafts, stage) / seconds(1, "denoiser"), 2) for stage in ("denoiser", "reward"))
+        return summarize([trial.outcomes[drafts].sample for trial in trials]) | {"time": denoiser_time, "reward_time": reward_time}
 
     return {str(drafts): row(drafts) for drafts in (1, DRAFTS)}
 
@@ -75,7 +77,12 @@ def measure_best_of(examiner: Examiner, *, count: int) -> Metrics:
 def measure_choices(examiner: Examiner, *, count: int) -> Metrics:
     """Compare ways to choose among the drafts, by the fraction of attributes that the chosen draft shows correctly.
 
-    The ways are: any draft (the mean), the denoiser's own error, the reward model, and the truly best draft.
+    The result has these keys:
+
+    - `any`: the mean over all drafts, which a random choice would reach.
+    - `by_error`: the draft that the denoiser rates best, by its own prediction error (see `ChooseDraft`).
+    - `chosen`: the draft that the reward model rates best.
+    - `best`: the draft that really has the most correct attributes.
     """
     return average([trial.right for trial in _trials(examiner, count)])
 

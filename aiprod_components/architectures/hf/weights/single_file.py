@@ -1,7 +1,8 @@
 """Load one part of a model, such as its transformer, from a single weights file and the part's config.
 
-The file may use the original names or diffusers', and may be in scaled FP8, INT8, NVFP4 or GGUF. It must hold exactly the network's
-weights. Diffusers' own loader ignores tensors that it does not know, such as scales, and then computes nonsense.
+The tensors may have their original names or diffusers' names. The file may be in scaled FP8, INT8, NVFP4 or GGUF.
+A file with missing or extra tensors is refused. Diffusers' own loader is not that strict: it ignores tensors that it
+does not know, such as quantization scales, and the network then computes nonsense.
 """
 
 import re
@@ -24,8 +25,8 @@ from aiprod_components.models.lazy_tensors import LazyTensor, open_lazily
 
 SCALE_NAMES = ("scale_weight", "weight_scale")  # the names that a layer's scale tensor has in scaled FP8 files
 LANGUAGE_MODEL_PREFIXES = ("model.embed_tokens.", "model.layers.", "model.norm.")  # key prefixes of a language model, as ComfyUI names them
-# Diffusers has a table for each class that translates the original tensor names into its own. These classes have
-# none, so each is mapped to another class whose table fits.
+# Diffusers has a table for most network classes that translates the original tensor names into diffusers' names.
+# Each key here is a class without such a table. Its value is another class, whose table fits.
 BORROWED_NAME_TABLES = {"AutoencoderKLQwenImage": "AutoencoderKLWan"}
 # Renamings that diffusers' tables lack for the blocks of Wan 2.2's VAE. They are applied before the table.
 WAN_VAE_RENAMINGS = {
@@ -62,10 +63,13 @@ def open_single_file(
     extension: Extension | None = None,
     form: FileAdapter | None = None,
 ) -> LazyNetwork:
-    """Open a safetensors file lazily. Raises CheckpointError unless it fits the config in the folder `part`.
+    """Open a safetensors file lazily. Raises CheckpointError unless the file fits the network's config.
 
-    `kind` is the network's library and class. If `used_submodule` names a submodule, only its weights are needed. `extension`
-    adds layers that the class lacks, and `form` describes other differences between the file and the class.
+    - `part` is the folder with that config, such as the model's `transformer` folder.
+    - `kind` is the network's library and class name, such as ("diffusers", "AutoencoderKLWan").
+    - `used_submodule` names the only submodule whose weights are needed, if the others are unused.
+    - `extension` adds layers that the class lacks.
+    - `form` adapts the network's shapes and the tensors' names, where the file differs from the class in other ways.
     """
     tensors: dict[str, Any] = _open_scaled(file, part.name, form, dtype=dtype)
     for pattern, error in UNSUPPORTED_TENSORS.items():
