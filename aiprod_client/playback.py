@@ -19,41 +19,42 @@ from aiprod_client.video import VideoJob
 class Failures:
     """Counts a stream's consecutive failures, and decides how long to wait before the next request.
 
-    Once the retries are used up, a server that is down gets `patience` more seconds to come back.
+    `retries` decides the waits at first. If the retries are used up and the server is down, requests continue for
+    another `patience` seconds, so that the server can restart.
     """
 
     def __init__(self, retries: Retries, *, patience: float) -> None:
         self._retries = retries
         self._patience = patience
         self._count = 0
-        self._down_since: float | None = None  # when the wait of `patience` began
+        self._down_since: float | None = None  # when those `patience` seconds began
 
     def clear(self) -> None:
         self._count = 0
         self._down_since = None
 
     def pause_after(self, error: AiprodClientError, response: httpx2.Response | None = None, *, is_server_down: bool) -> float:
-        """Count a failure, and return the seconds until the next request, or raise the error to give up.
-
-        `is_server_down` says whether the error means that the server is down.
-        """
+        """Count a failure, and return the seconds to wait before the next request. Raises `error` to give up."""
         self._count += 1
         if (delay := self._retries.delay(self._count, response)) is not None:
-            return pause_for(error, delay)  # also honours the error's `retry_after`, since gRPC has no `response`
+            # A gRPC failure has no `response` with a Retry-After header, so `pause_for` also reads `error.retry_after`.
+            return pause_for(error, delay)
         if is_server_down and self._patience and self._down_since is None:
             self._down_since = time.monotonic()
             log.warning("%s; waiting %g s for the server to return", error, self._patience)
         if not is_server_down or self._down_since is None or time.monotonic() - self._down_since >= self._patience:
             raise error
-        return pause_for(error, RECONNECT_SECONDS, left=self._down_since + self._patience - time.monotonic())
+        patience_left = self._down_since + self._patience - time.monotonic()
+        return pause_for(error, RECONNECT_SECONDS, left=patience_left)
 
 
 async def play(connection: Connection, video: str | VideoJob, *, offset: int, patience: float) -> AsyncGenerator[bytes, None]:
-    """Yield the video's bytes from `offset` on, with one request after another until a response is empty.
+    """Yield the video's bytes from `offset` on. Each request continues where the last one stopped, until a response is empty.
 
+    `patience` is how many seconds to wait for a server that has gone down.
     Raises the job's error, or AiprodClientError when retrying does not help.
     """
-    if patience:  # check that the server is there; only then is a restart waited for
+    if patience:  # a server that is unreachable from the start causes an error here, and is not waited for
         await connection.send(routes.retrieve(video))
     failures = Failures(connection.retries, patience=patience)
     while True:

@@ -1,7 +1,7 @@
 """Turn a prompt and its settings into a request, plan it, and run the plan in this process.
 
-Settings are turned into the body of an HTTP request and read by the server's own reader, so that
-both give the same request and the same errors.
+The settings are first encoded as the body of an HTTP request, and the server's `RequestReader` reads that body.
+So the Python API and the server make the same request from the same settings, and raise the same errors.
 """
 
 import json
@@ -30,7 +30,8 @@ def read_request(prompt: str, settings: VideoSettings, *, reader: RequestReader)
     try:
         text = json.dumps(settings.body(prompt))
     except WRONG_TYPE_ERRORS:
-        _check_types(settings)  # finds the setting at fault; not done first, because it reads the files again
+        # Encode each setting alone, to name the wrong one. This is done only after a failure, because it reads the input files again.
+        _check_types(settings)
         raise
     planned = reader.read(parse_json(text.encode()))
     if planned.webhook_url is not None:

@@ -14,10 +14,10 @@ if TYPE_CHECKING:  # so that planning does not load torch
 
 @dataclass(frozen=True)
 class Images:
-    """The media that condition `video`: its first and last frame, and reference images, videos and audio."""
+    """The input media of a request: the first and the last frame, and reference images, videos and audio."""
 
-    video: VideoShape
-    first: InputImage | Input[Video] | None = None
+    video: VideoShape  # the shape of the video to generate
+    first: InputImage | Input[Video] | None = None  # an uploaded image, or the result of an earlier step
     last: InputImage | None = None
     references: tuple[InputImage, ...] = ()
     videos: tuple[Footage, ...] | None = None
@@ -25,7 +25,7 @@ class Images:
 
     @property
     def frame_count(self) -> int:
-        """How many of the first and the last frame are given: 0, 1 or 2."""
+        """The number of given frames: one for `first` and one for `last`, so 0, 1 or 2."""
         return sum(frame is not None for frame in (self.first, self.last))
 
 
@@ -38,7 +38,7 @@ class EncodePromptWithImages(EncodePrompt):
 
     def work(self, grid: LatentGrid) -> Work:
         tokens = super().work(grid).tokens + self.tokens
-        return Work(1, tokens, tokens * EMBEDDING_BYTES_PER_TOKEN)
+        return Work(1, tokens, tokens * EMBEDDING_BYTES_PER_TOKEN)  # one pass through the network, its tokens, the result's bytes
 
 
 @dataclass(frozen=True)

@@ -17,16 +17,21 @@ from aiprod_components.lora.hooks import LayerHooks
 from aiprod_components.lora.placement import Placed, PlacedLoras
 from aiprod_components.lora.weight_changes import Bias, Change, Difference
 
-# Unfused LoRAs hook these layers; any other parameter is small, and is temporarily replaced by a changed copy.
+# An unfused LoRA changes the output of these layers, through forward hooks.
+# The parameters of other layers are small, so they are temporarily replaced by copies that include the LoRA's change.
 HOOKED_LAYER_TYPES = (nn.Linear, nn.Conv2d, nn.Conv3d)
 
 
 class LoraFuser:
     """Applies LoRAs to a network, and restores its original weights exactly.
 
-    `fuse` adds LoRAs into the weights, and `apply_unfused` applies them through hooks. `device` and `dtype` say where the
-    network computes; by default that is where its weights are. See `LayerHooks` for `lean`, and `PlacedLoras` for
-    `max_bytes`. Stages that share a network share its fuser.
+    `fuse` adds LoRAs into the weights, and `apply_unfused` applies them through hooks. Stages that share a network share
+    its fuser.
+
+    - `device`: where the network computes. By default, that is where its weights are.
+    - `dtype`: the dtype of the LoRAs for layers with quantized weights. Other layers get LoRAs in their weights' dtype.
+    - `lean`: the hooks use less memory bandwidth, and the output differs by rounding. See `LayerHooks`.
+    - `max_bytes`: the size of the cache of LoRAs on the device, `placed`.
     """
 
     def __init__(
@@ -43,13 +48,14 @@ class LoraFuser:
         self._device = device
         self._dtype = dtype
         self._lean = lean
-        # Copies of the weights before fusing; subtracting a LoRA again would accumulate rounding errors.
+        # Copies of the weights before fusing. Restoring the weights by subtracting a LoRA would accumulate rounding errors.
         self._originals: dict[str, Tensor] = {}
         # The fused LoRAs with their scales; None after fusing has failed midway.
         self._fused: list[tuple[Lora, float]] | None = []
         self._has_written = False  # weights have changed since the last `take_changed_weights`
         self._hooks: dict[str, LayerHooks] = {}
-        # Cache for `_owner`; each pass looks up a thousand modules while the GPU waits.
+        # Maps each name in a LoRA to the network's module and the name of the parameter that the LoRA changes.
+        # Without this cache, each forward pass would look up a thousand modules while the GPU waits.
         self._owners: dict[str, tuple[nn.Module, str]] = {}
         self._is_compiled = False
 

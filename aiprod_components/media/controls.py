@@ -1,8 +1,14 @@
-"""List the controls of `ic_lora`: the functions that turn reference frames into a control signal, such as edges.
+"""List the controls: the functions that turn the frames of a reference video into a control signal, such as edges.
 
-The control `video` leaves frames unchanged, for references that already are the control signal (such as a video to
-restore). `flow` brightens rendered optical flow. Three more controls are not in `CONTROLS`, because they cannot be computed
-from frames alone: `tracks` are drawn from coordinates, and `depth` and `pose` need a model.
+The pipeline `ic_lora` (video-to-video with an in-context LoRA) generates a video that follows this signal.
+
+- `canny` draws the edges.
+- `flow` takes frames that show optical flow as colours, and brightens them, because a VAE turns dark colours into black.
+- `detail` removes the fine detail.
+- `video` leaves the frames unchanged. It is for references that already are the signal, such as a video to restore.
+
+Three more controls are not in `CONTROLS`, because they cannot be computed from frames alone: `tracks` are drawn from
+coordinates, and `depth` and `pose` need a model.
 
 Each function is called on the CPU with a few frames at a time, so it must process each frame independently.
 """
@@ -17,7 +23,10 @@ if TYPE_CHECKING:
 
 
 def _lazily(module: str, function: str) -> Callable[[Any], Any]:
-    """Return a wrapper that imports `function` at its first call. Its module loads torch, which planning must not import."""
+    """Return a wrapper that imports `function` from `module` at the first call.
+
+    The module imports torch, and a process that only plans requests must not load torch.
+    """
 
     def call(frames: Any) -> Any:
         return getattr(import_module(f"aiprod_components.media.{module}"), function)(frames)

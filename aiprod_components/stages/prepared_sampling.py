@@ -14,20 +14,19 @@ from aiprod_components.lora.files import Lora
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.lora_cache import lora_cache_of
 
-FLOAT32_BYTES = 4  # bytes of a float32
-BLOCK_PEAK_FACTOR = 4  # a block's peak memory, in multiples of its widest tensor: two copies of that, and several narrower tensors
+FLOAT32_BYTES = 4
+# A transformer block's peak memory, as a multiple of its widest activation tensor.
+# At the peak, the block holds two copies of that tensor and several narrower tensors.
+BLOCK_PEAK_FACTOR = 4
 
 
 @dataclass(frozen=True)
 class PreparedSampling:
-    """A call with its initial noise (`drawn`; None if it was not drawn ahead) and its `loras`.
-
-    The LoRAs stay in RAM while this object lives.
-    """
+    """Holds a call together with what was prepared for it on the CPU."""
 
     call: Any
-    drawn: Any = None
-    loras: tuple[Lora, ...] = ()
+    drawn: Any = None  # the initial noise, or None if it was not drawn in advance
+    loras: tuple[Lora, ...] = ()  # these references keep the call's LoRAs in RAM
 
     @classmethod
     def of(cls, call: Any) -> "PreparedSampling":
@@ -44,13 +43,14 @@ class PreparesSampling:
 
     def working_bytes(self, call: Any) -> float:
         """Estimate a call's peak GPU memory in addition to the weights: activations, LoRAs, and weights being copied in."""
-        sampled = call.call if isinstance(call, Pause) else call
+        sampling_call = call.call if isinstance(call, Pause) else call  # a `Pause` wraps a call, to run only its first sampler steps
         family: Family = self._family
-        loras = lora_cache_of(family).gpu_bytes_of(sampled.loras) if sampled.loras else 0
-        return self._token_bytes * sampled.work(family.grid).tokens * self._rows_at_once(sampled) + loras + self._incoming_weight_bytes
+        lora_bytes = lora_cache_of(family).gpu_bytes_of(sampling_call.loras) if sampling_call.loras else 0
+        activation_bytes = self._token_bytes * sampling_call.work(family.grid).tokens * self._rows_at_once(sampling_call)
+        return activation_bytes + lora_bytes + self._incoming_weight_bytes
 
     def _rows_at_once(self, call: Any) -> int:
-        """Return the max number of guidance passes that go through the network in one batch."""
+        """Return the call's largest batch size. Each guidance pass, such as the one with the negative prompt, is one row."""
         if isinstance(call, Denoise | DenoiseAudio | Refine):
             return max(len(call.sampling.passes_at(sigma)) for sigma in call.sampling.sigmas)
         return call.passes if isinstance(call, Sample) else 1

@@ -1,4 +1,7 @@
-"""Trace requests that may create a video. Each gets a span in the client's trace, or starts a new trace."""
+"""Record a tracing span for each API request that may create a video.
+
+The span joins the client's trace if the request names one. Otherwise the span starts a new trace.
+"""
 
 from typing import Any
 
@@ -11,7 +14,7 @@ from deployments.telemetry.traces import request_span
 
 TRACEPARENT = "traceparent"  # the W3C header that names the client's trace
 # HTTP requests are traced if they POST to a path under TRACED_PATHS, except for WAIT_PATH.
-# Clients repeat the other requests while a video is made, so their spans would only add noise.
+# Other requests are mostly polls, which clients repeat while a video is made. Their spans would only add noise.
 TRACED_METHOD = "POST"
 TRACED_PATHS = ("/v1/videos", "/v1/images")
 WAIT_PATH = "/v1/videos/wait"
@@ -37,9 +40,12 @@ class TracedRequests:
             await self._app(scope, receive, send)
             return
         attributes: dict[str, Any] = {HTTP_METHOD: TRACED_METHOD}
-        with request_span(Headers(scope=scope).get(TRACEPARENT), TRACED_METHOD, attributes) as request:
+        traceparent = Headers(scope=scope).get(TRACEPARENT)
+        # The span is named after the HTTP method at first. The route is added below, once it is known.
+        with request_span(traceparent, TRACED_METHOD, attributes) as request:
 
             async def watch(message: Message) -> None:
+                """Send a message of the response, and record the response's status in the span."""
                 if message["type"] == "http.response.start":
                     status = message["status"]
                     request.attributes[HTTP_STATUS] = status

@@ -51,19 +51,22 @@ from deployments.telemetry.span_export import flush
 
 log = logger(__name__)
 
-POLL_SECONDS = 0.5  # interval between polls of the queue, unless `wake` is called
-FLUSH_SECONDS = 0.5  # interval between writes of the jobs' progress; a job that ends sooner writes none
-SURVEY_SECONDS = 5.0  # interval between queries to Serve for which stages are available
-MISSING_STAGE_SURVEY_SECONDS = 1.0  # the same interval while some stage is missing
-# At shutdown, max wait for job outcomes that are being written. They take milliseconds unless the database is down.
+POLL_SECONDS = 0.5  # interval between polls of the job queue; `Dispatcher.wake` starts a poll at once
+FLUSH_SECONDS = 0.5  # interval between writes of the jobs' progress to the database; a shorter job may have no such write
+SURVEY_SECONDS = 5.0  # interval between surveys, which ask Serve which stages are available
+MISSING_STAGE_SURVEY_SECONDS = 1.0  # interval between surveys while some stage is missing
+# At shutdown, the max wait for the outcomes of jobs to be written. A write takes milliseconds unless the database is down.
 SHUTDOWN_WAIT_SECONDS = 2.0
 
 
 class Dispatcher(UnhealthyAfterShutdown):
-    """Claims and runs jobs. Any number of dispatchers share the queue. Its loops start in the first `reconfigure`."""
+    """Claims and runs jobs. Any number of dispatchers share the job queue.
+
+    The periodic tasks, such as polling the queue, start when Serve first calls `reconfigure`.
+    """
 
     def __init__(self, args: ApiArgs, moderator: DeploymentHandle | None = None, cluster: Cluster = RAY) -> None:
-        start_telemetry()  # sets up this process's telemetry
+        start_telemetry()
         check_shared_storage(args, machines=cluster.count_machines())
         if args.provenance is not None:
             check_provenance(args.provenance)
@@ -77,7 +80,7 @@ class Dispatcher(UnhealthyAfterShutdown):
         self._heartbeat_task: asyncio.Task[None] | None = None  # renews the claims
         self._heartbeat_thread = ThreadPoolExecutor(1, "heart")  # a dedicated thread, so that claims are renewed whatever else hangs
         self._telemetry = DispatcherTelemetry(self.owner, loaded.families.values())
-        self._load = StageLoad()
+        self._load = StageLoad()  # measures how busy this dispatcher's jobs keep each stage
         self._ingress = cluster.peer(INGRESS)  # a handle to the ingress, to tell it about ended jobs
         self._notices = JobNotifier(self._tell_ingresses, about="ended jobs")
         self._maintenance = Maintenance(args, self.storage, self._telemetry, cluster=cluster, stages=self._stages)

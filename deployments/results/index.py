@@ -4,8 +4,8 @@ A job "owns" the results that its plan needs. A result can have several owners, 
 A job registers as owner before any result is computed, so no file is written without an owner. The row of a result is
 written after its file, and deleted before its file.
 
-Looking results up and deleting them both lock their rows. So either the deletion sees the new owner and spares the
-result, or the lookup finds no result.
+A job may look up a result just while that result is being deleted. Both operations lock the result's row. So either the
+deletion sees the new owner and spares the result, or the lookup finds no result.
 """
 
 import hashlib
@@ -24,28 +24,32 @@ from deployments.jobs.tables import cached_bytes, jobs, kept_steps, owns_result
 from deployments.jobs.tables import result_owners as owners
 from deployments.storage.artifacts import job_folder, state_key, step_key
 
-STEPS = "steps/"  # results under this key prefix may have several owners; other results are in their job's folder
+# Results under this prefix of the artifact store may have several owners. Any other result is in the folder of its one job.
+STEPS = "steps/"
 LAST_CHARACTER = "\U0010ffff"  # the last Unicode character: keys that start with a prefix sort below prefix + LAST_CHARACTER
-IN_USE_SECONDS = 600.0  # a result without an owner stays this long: an older release, which records no owners, may be reading it
+# A result without an owner is kept for this long after its last use.
+# During an upgrade, an older release of AIPROD may be reading the result, and such a release records no owners.
+IN_USE_SECONDS = 600.0
 
 
 class Role(StrEnum):
     """Says why a job owns a result. No result is evicted while one of its owners is queued or running."""
 
-    USED = "used"  # the job's plan has the step
-    INHERITED = "inherited"  # the draft or video that the job continues had the step
+    USED = "used"  # it is the result of a step in the job's plan
+    INHERITED = "inherited"  # the job continues an earlier job's draft or video, which was made from this result
     LASTING = "lasting"  # the job is a draft, and needs the result for as long as the draft exists
     RELEASED = "released"  # the job is being deleted
 
 
 class Key(NamedTuple):
-    """Names a result. The scope says who may reuse it: one tenant, all tenants, or one job."""
+    """Names a result. `scope` says who may reuse it: one tenant, all tenants, or one job. `identity` is the result's hash."""
 
     scope: str
     identity: str
 
     @classmethod
     def of_file(cls, location: str) -> "Key":
+        """Return the key for the location of a result, or of its sampler checkpoint, which ends with `.state`."""
         scope, _, name = location.removeprefix(STEPS).partition("/")
         return cls(scope, name.removesuffix(".state"))
 

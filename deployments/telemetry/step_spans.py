@@ -1,4 +1,7 @@
-"""Record the spans of one step on its stage: one for the step, with children for its wait and its phases."""
+"""Record the tracing spans of one step of a plan, in the replica that runs the step.
+
+The step gets one span. Its children cover the wait in the queue, and each phase of the work.
+"""
 
 import time
 from collections.abc import Iterator, Sequence
@@ -16,7 +19,11 @@ SamplerStepRange = tuple[int, int, int, float]
 
 
 class StepSpans:
-    """Times the work on one step, as a context manager. If the trace is sampled, it records the spans on exit, also after an error."""
+    """Times the work on one step, as a context manager.
+
+    The spans are recorded on exit, also after an error. `traceparent` is the W3C header that names the job's trace.
+    If that trace is not being recorded, the phases are only timed.
+    """
 
     def __init__(self, traceparent: str | None, job: str, *, step: str, stage: str, replica: str) -> None:
         parent = TraceContext.parse(traceparent)
@@ -29,10 +36,11 @@ class StepSpans:
             span_names.REPLICA: replica,
         }
         self._started = time.time()  # when the work began
-        self._queued = 0.0  # the seconds that the step waited before that
+        self._queued = 0.0  # the seconds that the step waited before the work began
         self._phases: list[tuple[str, float, float]] = []  # each phase's name, start and end
         self._work: Work | None = None  # the step's tokens and network calls
-        self.marks: Sequence[SamplerStepRange] = ()  # set by the caller; each range of sampler steps becomes a span
+        # The sampler's progress, which the caller sets. Each range of sampler steps becomes a span.
+        self.marks: Sequence[SamplerStepRange] = ()
 
     @property
     def are_exported(self) -> bool:

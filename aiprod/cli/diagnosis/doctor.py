@@ -1,4 +1,7 @@
-"""Report what this machine has for AIPROD: device, memory, disk, a running server, extras, versions and weights."""
+"""Report what this machine has for AIPROD (`aiprod doctor`).
+
+The report covers the device, memory, disk space, a running server, optional packages, versions and weights.
+"""
 
 import math
 import platform
@@ -28,8 +31,9 @@ from deployments.version import find_version
 PACKAGES = ("torch", "ray", "av", "transformers", "diffusers", "xformers")  # the packages whose versions are reported
 MEGABYTE = 1e6  # in bytes
 GIGABYTE = 1e9
-# The media decoders that are tested in the sandbox: each function's name, with its arguments.
-# Uploads, `aiprod data check` and `aiprod data split` use these decoders.
+# The media decoders that uploads, `aiprod data check` and `aiprod data split` use: each function's name, with its arguments.
+# Each decoder is tried in the sandbox, on an intact sample image or video. The numbers are arbitrary small sizes.
+# `try_reader` replaces `"descriptor": None` with the sample file's descriptor.
 SANDBOX_DECODERS: dict[str, dict[str, object]] = {
     "read_whole_image": {},
     "check_footage": {},
@@ -52,13 +56,14 @@ class Report:
     server: str  # the URL at which a server was looked for
     is_server_ready: bool
     server_answers: bool  # true also for a server that is not ready yet
-    extras: dict[str, list[str]]  # the missing packages of each optional install
+    extras: dict[str, list[str]]  # for each pip extra, such as `aiprod[diffusers]`, the packages that are not installed
     versions: dict[str, str | None]  # by package
     attention: str  # the attention backend that would be used
     threads: int  # torch's CPU threads
     libx264: bool  # whether the H.264 encoder is available
     decoder_error: str | None  # why the sandbox cannot decode an intact image or video
-    weights: dict[str, dict[str, int | None]]  # each network's file size, by model family; empty if the family ships no weights
+    # For each model family, the file size of each of its networks. A family that ships no weights has an empty dict.
+    weights: dict[str, dict[str, int | None]]
     mismatches: dict[str, str]  # why an installed package cannot be used, by package
 
 

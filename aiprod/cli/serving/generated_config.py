@@ -64,16 +64,20 @@ class GeneratedConfig:
     choice: LayoutChoice | None = None
 
     def with_api_args(self, args: Mapping[str, Any]) -> "GeneratedConfig":
-        """Return a copy of the config with `args` set on its `api` application. Raises ConfigError if they are invalid."""
+        """Return a copy with `args` set on the config's application `api`. Raises ConfigError if the args are invalid."""
         return replace(self, config=with_api_args(self.config, args))
 
     def write(self, path: Path) -> None:
-        """Write the config. Raises InvalidRequestError if the file has been edited, or was not written by AIPROD."""
+        """Write the config as YAML, below a comment that says how to serve it.
+
+        Raises InvalidRequestError if `path` is an existing file that has been edited, or that AIPROD did not write.
+        """
         check_output(path, field="save")
-        text = yaml.safe_dump(self.config, sort_keys=False, allow_unicode=True, width=140)
-        serve = f"aiprod serve --config {path}"
-        way_out = f"to serve it as it is, run `{serve}`; to plan anew, move it away, or name another file"
-        write_editable(path, f"# Made by `aiprod serve --model`: {self.summary}\n#   {serve}\n{text}", way_out=way_out)
+        config_yaml = yaml.safe_dump(self.config, sort_keys=False, allow_unicode=True, width=140)
+        serve_command = f"aiprod serve --config {path}"
+        way_out = f"to serve it as it is, run `{serve_command}`; to plan anew, move it away, or name another file"
+        content = f"# Made by `aiprod serve --model`: {self.summary}\n#   {serve_command}\n{config_yaml}"
+        write_editable(path, content, way_out=way_out)
 
 
 def find_gpus() -> list[GPUKind]:

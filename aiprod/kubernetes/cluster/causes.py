@@ -1,9 +1,11 @@
-"""Extract a one-line cause from a Ray Serve status message, or from the end of a container's log."""
+"""Extract the cause of a failure, as one line, from a Ray Serve status message or from the end of a container's log."""
 
 import re
 
 COLOUR = re.compile(r"\x1b\[[\d;]*m")  # ANSI colour codes
-# Captures "SomeError: text" from the last line of a traceback, or the text after "aiprod: ".
+# Matches two kinds of lines, and captures the cause:
+#     some.module.SomeError: text   the last line of a traceback; captures "SomeError: text"
+#     aiprod: text                  an error that the command `aiprod` has printed; captures "text"
 # Ray's RayTaskError is skipped, because it only names the call that has failed.
 ERROR_LINE = re.compile(r"^(?:aiprod: |(?!ray\.exceptions\.RayTaskError)(?:\w+\.)*(?=\w*(?:Error|Exception): ))(.+)", re.MULTILINE)
 MAX_CHARACTERS = 500  # max characters of a cause

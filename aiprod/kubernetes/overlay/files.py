@@ -34,17 +34,20 @@ from aiprod_components.files.written_values import read_model
 from aiprod_components.start_cache import FREE_FRACTION
 from deployments.config.defaults import API, API_BUILDER, DISPATCHER, FAMILY_BUILDER, INGRESS, with_defaults
 
-API_POOL = Pool(name="cpu", min=2, max=4, cpus=4, memory="16Gi", api=True)  # the default pool for ingress and dispatcher
+# The default pool of pods for the ingress and the dispatcher. `min` and `max` count pods; `cpus` and `memory` are per pod.
+API_POOL = Pool(name="cpu", min=2, max=4, cpus=4, memory="16Gi", api=True)
 SPARE_API_PODS = 2  # how many pods the API pool may add beyond the planned number
 DEFAULT_MAX_CONNECTIONS = 100  # PostgreSQL's default `max_connections`
-# The shortest graceful shutdown timeout of any stage. Quick stages need it too, since they wait for the GPU that they share.
+# Each stage's graceful shutdown timeout is raised to at least this value.
+# Even a quick stage needs that long, because it may have to wait for a GPU that it shares with a slow stage.
 DRAIN_SECONDS = 300
-MODELS_CLAIM = "aiprod-models"  # the volume claim in components/models
-STORES_CLAIMS = ("postgresql", "redis", "s3")  # the volume claims in components/stores
+MODELS_CLAIM = "aiprod-models"  # the PersistentVolumeClaim in k8s/components/models
+STORES_CLAIMS = ("postgresql", "redis", "s3")  # the PersistentVolumeClaims in k8s/components/stores
 ENVIRONMENT = "environment.yaml"  # the overlay's file with the pods' environment variables
-EGRESS = "egress.yaml"  # the overlay's file with the NetworkPolicies for reaching the stores
+EGRESS = "egress.yaml"  # the overlay's file with the NetworkPolicies that let pods reach the stores, such as PostgreSQL
 SPARE_GB = 20  # extra space in the weights cache for later additions: LoRAs, or a moderator's classifier
-# Added to the gRPC proxy's servicers: it stops gRPC in a pod that the Kubernetes Service has stopped routing to.
+# A function that Serve's gRPC proxy calls at its start. Once the Kubernetes Service has stopped routing to the pod,
+# the hook stops the pod's gRPC server, so that clients reconnect to another pod.
 GRPC_STOP_HOOK = "deployments.api.leaving.stop_grpc_when_unlisted"
 # The options of Serve's proxies.
 PROXY_OPTIONS = {
@@ -66,9 +69,10 @@ def check_paths(families: Sequence[Args]) -> None:
 
 
 def memory_warnings(layout: Layout, given: Pools) -> Iterator[str]:
-    """Warn of each pool whose planned pods need more RAM per GPU than the user's pools (`given`) have."""
+    """Yield a warning for each planned pool that needs more RAM per GPU than the user has stated for it in `given`."""
     sizes = {pool.name: pool.gibibytes_a_gpu for pool in given.pools}
     for pool in layout.pools:
+        # A planned pool may be a part of one of the user's pools. That pool's size applies then.
         size = sizes.get(pool.name) or sizes.get(pool.part_of or "")
         if size and size < pool.gibibytes_a_gpu:
             problem = f"pool {pool.name} has memory {size}Gi per GPU, too little for its stages"

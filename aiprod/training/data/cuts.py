@@ -1,6 +1,7 @@
 """Detect the scene cuts of a video: frames that differ from the one before far more than motion explains.
 
-Plain differences between frames miss cuts beside fast motion, and take a dropped frame or a jolt of the camera for a cut.
+Comparing frames pixel by pixel would miss cuts next to fast motion. It would also mistake a dropped frame or a jolt of the
+camera for a cut. So motion is compensated: each block of pixels is compared with its best match in the previous frame.
 """
 
 from bisect import bisect_left
@@ -35,20 +36,23 @@ class CutFinder:
         if self._last is not None:
             change = float(np.abs(small - self._last).mean())
             self._times.append(seconds)
-            # Motion compensation is skipped for a difference so small that it can neither be a cut nor hide one.
+            # A change up to the threshold below is no cut, and cannot keep a nearby cut from standing out by CUT_RATIO.
+            # So such a change needs no motion compensation.
             self._changes.append(_motion_residual(self._last, small) if change > MIN_CUT_DIFFERENCE / CUT_RATIO else change)
         self._last = small
 
     def forget(self, *, before: float) -> None:
-        """Drop the measurements that are not needed to find the cuts from `before` seconds on."""
+        """Drop old measurements. The cuts from the time `before` on, in seconds, can still be found."""
         first = max(bisect_left(self._times, before) - MAX_NEARBY, 0)
         del self._times[:first], self._changes[:first]
 
     @property
     def cuts(self) -> list[float]:
-        """The times of the first frames after a cut."""
+        """For each cut, the time of the first frame after it."""
         frame_seconds = float(np.median(np.diff(self._times))) if len(self._times) > 1 else 0.0
+        # The number of frames in NEARBY_SECONDS, but at least MIN_NEARBY and at most MAX_NEARBY.
         nearby_frames = max(MIN_NEARBY, round(NEARBY_SECONDS / max(frame_seconds, NEARBY_SECONDS / MAX_NEARBY)))
+        # For each frame, find the largest change among the nearby frames on both sides, without the frame itself.
         changes = np.pad(np.array(self._changes), nearby_frames)
         offsets = [offset for offset in range(2 * nearby_frames + 1) if offset != nearby_frames]
         nearby_maxima = np.max([changes[offset : offset + len(self._changes)] for offset in offsets], axis=0)

@@ -24,20 +24,23 @@ from aiprod_components.files.digests import Digests
 from aiprod_components.media.films import FrameCallback, VideoFileInfo, scan_video_files
 from aiprod_components.values import VideoShape
 
-THUMBNAIL_SIDE = 160  # size of the thumbnails that are analysed, in pixels
-SHEET_IMAGES = 4  # thumbnails per clip on the contact sheet
+THUMBNAIL_SIDE = 160  # frames are shrunk to thumbnails for the analysis; this is their longer side, in pixels
+SHEET_IMAGES = 4  # thumbnails per clip on the contact sheet, an overview image of all clips
 
 Pixels = UInt8[np.ndarray, "h w 3"]
 
 
 @dataclass(frozen=True)
 class Inspection:
-    """Holds what decoding a file has found. `has_bars` and `is_blank` describe only the frames that may be trained on."""
+    """Holds what decoding a file has found.
+
+    `has_bars` and `is_blank` describe only the file's beginning, up to the length of the longest training clip.
+    """
 
     digest: str  # hash of the file's content
     info: VideoFileInfo  # the file's properties: size, duration, frame rate
     cuts: tuple[float, ...] = ()  # times of the scene cuts, in seconds
-    images: tuple[Pixels, ...] = ()  # thumbnails for the contact sheet, an overview image of all clips
+    images: tuple[Pixels, ...] = ()  # thumbnails for the contact sheet
     has_bars: bool = False  # black bars at the borders
     is_blank: bool = False
 
@@ -50,16 +53,21 @@ def inspect_files(
     inspection_cache: Path | None,
     watch: Callable[[float], None],
 ) -> dict[Path, Inspection | InvalidMediaError]:
-    """Inspect each file, and return the result or why the file cannot be read.
+    """Inspect each file, and return its Inspection, or the error that says why the file cannot be read.
 
-    Thumbnails are taken of `videos`, but not of the files in `companions`, such as references and masks. The folder
-    `inspection_cache` caches the results by content, without thumbnails. `watch` gets the fraction of the work that is done.
+    - `videos`: the files to train on. Only their inspections have thumbnails.
+    - `companions`: the files that go with the videos, such as references and masks.
+    - `buckets`: the sizes and lengths that training clips may have.
+    - `inspection_cache`: the folder that caches the results.
+    - `watch`: is called with the fraction of the work that is done.
     """
     max_seconds = max(map(_bucket_seconds, buckets))
     files = list(dict.fromkeys((*videos, *companions)))
     with ThreadPoolExecutor(usable_cores()) as threads:
-        digests = dict(zip(files, threads.map(partial(_digest_of, Digests(inspection_cache)), files), strict=True))
-    # Files with equal content are decoded once. The first of them stands for all, so a file of `videos` is preferred.
+        digest_or_error = partial(_digest_of, Digests(inspection_cache))
+        digests = dict(zip(files, threads.map(digest_or_error, files), strict=True))
+    # Of several files with equal content, only the first is decoded; `reversed` makes the first one win.
+    # `videos` come before `companions`, so no video loses its thumbnails. Files that could not be hashed are left out.
     file_by_digest = {digest: file for file, digest in reversed(digests.items()) if isinstance(digest, str)}
     results: dict[str, Inspection | InvalidMediaError] = {}  # by digest
     for digest in file_by_digest:

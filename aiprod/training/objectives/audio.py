@@ -25,10 +25,11 @@ class AudioVAERecipe(BaseRecipe):
     component: Literal["audio_vae"]
     model: AudioVAEConfig
     start_from: Literal["audio_vae"] | None = None  # start from the existing audio VAE, instead of random weights
-    # With `start_from`: the weight of a loss that keeps the latents near the initial VAE's, on which other networks were trained.
+    # Only with `start_from`: the weight of a loss that keeps the latents close to the initial VAE's latents.
+    # Other networks were trained on those latents, and still have to understand the new ones.
     kept: float = Field(default=0.0, ge=0)
     kl_weight: float
-    # Batches on which the latents' mean and standard deviation are measured after training.
+    # The number of batches on which the latents' mean and standard deviation are measured after training.
     statistics_batches: PositiveInt = 16
 
 
@@ -44,8 +45,8 @@ class VocoderRecipe(BaseRecipe):
 class AudioVAEObjective(Objective[AudioVAERecipe, AudioVAE]):
     """Trains the audio VAE.
 
-    The first `new_rows` clips of each batch are kinds of audio that the initial VAE does not know. The loss
-    `recipe.kept` skips them.
+    In each batch, the first `new_rows` clips have kinds of audio that the initial VAE was not trained on. Their latents
+    are free to change: the loss with the weight `recipe.kept` covers only the other clips, `known_rows`.
     """
 
     def __init__(self, recipe: AudioVAERecipe, workspace: Workspace, source: Source[Waveforms], *, new_rows: int = 0) -> None:

@@ -1,4 +1,8 @@
-"""Define the base class of all objectives, which trains one network by a recipe, resumes from checkpoints and saves the weights."""
+"""Define `Objective`, the base class for training one network, and the base classes of recipes.
+
+A recipe holds the settings of a training run. An objective computes the network's loss, trains it according to the
+recipe, resumes from checkpoints, and saves the weights.
+"""
 
 import random
 import re
@@ -29,10 +33,10 @@ from aiprod_components.models.checkpoint import load_model, save_model
 
 
 class RecipeSchedule(Schedule):
-    """Adds weight decay, and interpolation between the initial and the trained weights, to the schedule.
+    """Extends the training schedule with weight decay, and with a blend of the initial and the trained weights.
 
-    The saved weights are initial + `share` * (trained - initial). A short run on new data forgets what the network
-    knew, and weights in between keep most of both (Wortsman et al. 2022).
+    The saved weights are initial + `share` * (trained - initial). A short run on new data makes the network forget what
+    it knew. Blended weights keep most of the old and of the new abilities (Wortsman et al. 2022).
     """
 
     weight_decay: float = 0.01
@@ -51,7 +55,7 @@ class BaseRecipe(Strict):
     seed: int = 0
     threads: PositiveInt = 2
     device: str = "cpu"
-    # "fastest" is measured when a run begins, and kept when it resumes
+    # "fastest" chooses the dtype that is faster on the device when the run begins. A resumed run keeps that dtype.
     precision: Literal["fastest", "bfloat16", "float32"] = "fastest"
     optimizer: Literal["muon", "adamw"] = "muon"
     accumulation: PositiveInt = 1

@@ -1,7 +1,7 @@
 """Translate a LoRA from the layer names of a model's original code to diffusers' names.
 
-Where the original joins several layers into one, such as q, k and v, each of diffusers' layers gets its own rows of
-the joined weight.
+The original code may have one "joined" layer, such as `qkv`, where diffusers has several: `to_q`, `to_k` and `to_v`.
+Each of diffusers' layers then gets its own rows of the joined layer's weight.
 """
 
 import re
@@ -12,19 +12,20 @@ from itertools import accumulate, pairwise
 from aiprod_components.lora.headers import Layer, Layout, Rows
 from aiprod_components.lora.layers import Shapes, rename
 
-# The order in which layers are stacked in a joined layer, as name patterns: q, k, v, and then any other ("" matches
-# all).
+# Patterns of diffusers' layer names, in the order in which a joined layer stacks their rows: q, k, v, and then the rest.
+# The empty pattern matches every name.
 STACKING_ORDER = (r"_q(_proj)?$", r"_k(_proj)?$", r"_v(_proj)?$", "")
 
 
 @dataclass(frozen=True)
 class OriginalNames:
-    """How a model's original layers differ from diffusers'.
+    """Describes how the layers of a model's original code differ from diffusers' layers.
 
-    - `replacements`: regex replacements, in order, that turn diffusers' names into the original ones. Layers that end up with the same name
-      are one layer in the original, stacked by rows.
-    - `swapped`: a regex for the original layers whose upper and lower halves of rows are swapped, compared with diffusers.
-    - `by_head`: a regex that recognizes, by their tensor names, the LoRA files that interleave q, k and v head by head.
+    - `replacements`: regex replacements that turn diffusers' names into the original names. They are applied in order.
+      Layers that end up with the same name form one joined layer.
+    - `swapped`: a regex for the names of original layers whose two halves of rows are in the opposite order to diffusers'.
+    - `by_head`: some LoRA files order a joined layer's rows by attention head: q, k and v of the first head, then of the
+      second, and so on. This regex matches the tensor names of such files.
     """
 
     replacements: Mapping[str, str]
@@ -32,7 +33,10 @@ class OriginalNames:
     by_head: str | None = None
 
     def layers(self, known: Shapes) -> dict[str, list[str]]:
-        """Map each original layer name to the diffusers layers that it stands for. `known` has diffusers' layers by name."""
+        """Map each original layer name to the names of the diffusers layers that it stands for.
+
+        `known` has the shape of each diffusers layer's weight, by the layer's name.
+        """
         found = dict[str, list[str]]()
         in_stacking_order = dict.fromkeys(name for pattern in STACKING_ORDER for name in known if re.search(pattern, name))
         for name in in_stacking_order:
@@ -41,7 +45,10 @@ class OriginalNames:
         return found
 
     def translate(self, layout: Layout, *, known: Shapes, stored: Shapes) -> Layout:
-        """Return a LoRA's layout under diffusers' names. `stored` has the shapes of the file's tensors."""
+        """Return `layout`, the list of layers that a LoRA file changes, under diffusers' names.
+
+        `known` has the shapes of the diffusers layers' weights. `stored` has the shapes of the file's tensors.
+        """
         originals = self.layers(known)
         layers = dict[str, Layer]()
         skipped = [*layout.skipped]
@@ -51,7 +58,8 @@ class OriginalNames:
                 layers[parts[0]] = layer
                 continue
             keys = dict(layer.keys)
-            if "magnitude" in keys and stored[keys["magnitude"]][0] == 1:  # DoRA magnitudes per column span all the joined layers
+            # A DoRA magnitude with one value per column applies to the joined layer as a whole, and cannot be split by rows.
+            if "magnitude" in keys and stored[keys["magnitude"]][0] == 1:
                 skipped.append(keys.pop("magnitude"))
             for part, part_rows in zip(parts, rows, strict=True):
                 layers[part] = replace(layer, shape=(known[part][0], *layer.shape[1:]), keys=keys, rows=part_rows)

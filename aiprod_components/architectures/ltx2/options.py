@@ -12,12 +12,18 @@ VARIANTS = ("dev", "distilled")  # the guided model, and the few-step model
 
 @dataclass(frozen=True)
 class LTX2Options(ComputeOptions):
-    """The options of an LTX-2 model. `hub_options` lists those whose values may name something on the Hugging Face Hub."""
+    """The options of an LTX-2 model."""
 
+    # The options whose value may be a name on the Hugging Face Hub instead of a local path.
     hub_options: ClassVar[tuple[str, ...]] = (*ComputeOptions.hub_options, "upsampler", "distilled_lora")
 
-    variant: Annotated[str | None, Field(description="dev (guided) or distilled; by default the checkpoint tells.")] = None
-    upsampler: Annotated[
-        str | None, Field(description="A folder with latent_upsampler, here or as ORG/NAME, where the weights have none.")
+    variant: Annotated[
+        str | None, Field(description="dev (guided) or distilled (few steps). By default it is detected from the checkpoint.")
     ] = None
-    distilled_lora: Annotated[str | None, Field(description="The file of the distilled LoRA, here or as ORG/NAME/FILE.")] = None
+    upsampler: Annotated[
+        str | None,
+        Field(description="For weights without an upsampler: a folder with latent_upsampler, as a local path or as ORG/NAME on the Hub."),
+    ] = None
+    distilled_lora: Annotated[
+        str | None, Field(description="The file of the distilled LoRA, as a local path or as ORG/NAME/FILE on the Hub.")
+    ] = None

@@ -1,4 +1,8 @@
-"""Translate AIPROD's calls into the inputs of MiniMax-H3's pipeline blocks. `inputs.py` describes the methods."""
+"""Translate AIPROD's calls into the inputs that the model MiniMax-H3 expects.
+
+H3 runs as a modular pipeline of diffusers, whose steps are called "blocks". The interface `Inputs` in `inputs.py`
+documents the methods and their parameters.
+"""
 
 from collections.abc import Callable
 from dataclasses import replace
@@ -21,13 +25,14 @@ USED_HIDDEN_STATE = 50  # the index of the text encoder's hidden state that H3 r
 
 
 class H3Inputs(Inputs):
-    """MiniMax-H3's inputs. Each `for_*` method returns values under the names that the pipeline's steps ("blocks") expect."""
+    """Makes MiniMax-H3's inputs. Each `for_*` method returns values under the names that H3's blocks expect."""
 
     def load_text_parts(self, part: Callable[[str], Path], encoder: Any, *, device: torch.device) -> Values:
         tokenizer = load_tokenizer(part("tokenizer"))
         processor = VisionProcessor(tokenizer)
         with load_errors(part("processor")):
             processor.read_settings(part("processor"), device=device, dtype=encoder.dtype)
+        # To save memory, make the encoder keep only USED_HIDDEN_STATE.
         encoder.base_model.language_model.register_forward_pre_hook(_keep_one_state, with_kwargs=True)
         return {"tokenizer": tokenizer, "processor": processor}
 
@@ -50,11 +55,11 @@ class H3Inputs(Inputs):
         return {name: frame for name, frame in frames.items() if frame is not None}
 
     def prepare_media(self, blocks: Blocks, given: Values) -> Values:
-        """Run the blocks that normalize the media, but keep reference videos as they were read.
+        """Run the blocks that normalize the media, but leave the frames of reference videos unchanged.
 
-        The videos have been resized already. Since their size was rounded, the blocks would rescale some again, or
-        refuse them. So the blocks get a one-pixel stand-in for each video, and the real frames are put back
-        afterwards.
+        The videos were resized when they were decoded, and their sizes were rounded. Because of the rounding, the blocks
+        would resize some videos again, or refuse them. So the blocks get a one-pixel stand-in for each video, and the
+        real frames are put back afterwards.
         """
         if (references := given.get("references")) is None:
             return blocks.run(given)

@@ -1,6 +1,7 @@
-"""Decode a local video file (a "film") frame by frame, from an open descriptor. This runs in the sandbox, like `video_probe`.
+"""Decode a local video file (a "film") frame by frame, from an open file descriptor. This code runs in the sandbox.
 
-Films are named on the command line. They may be longer and larger than uploads, since memory does not grow with their length.
+A film is a file that the user names on the command line. It may be longer and larger than an upload, since the memory
+for decoding does not grow with the film's length. The parameter `field` is what error messages call the file.
 """
 
 import io
@@ -41,47 +42,52 @@ from aiprod_components.media.sandbox.image_tasks import Answer
 
 BUFFER_BYTES = 1 << 20  # bytes of the read buffer
 SEEK_MARGIN_SECONDS = 2  # seek this many seconds too early, since frames right after a keyframe may depend on frames before it
-# For each version of an mp4's movie header: the layout of its timescale and duration, and the duration that means "unknown".
+# An mp4's movie header (the box `mvhd`) states the file's duration. The header's first byte is its version.
+# For each version: the struct that reads the ticks per second and the duration in ticks, and the duration that means "unknown".
 MOVIE_HEADERS = {b"\0": (struct.Struct(">12xII"), 2**32 - 1), b"\1": (struct.Struct(">20xIQ"), 2**64 - 1)}
 
 
 def scan_video_file(descriptor: int, *, field: str, side: int) -> Iterator[Answer]:
-    """Decode every frame once. Yield the file's properties, then each frame's time and thumbnail, then an end marker.
+    """Decode every frame once, and yield pairs of a dict and bytes.
 
-    The marker has the duration that the header states, if that is wrong. A thumbnail's longer side is `side`.
+    1. The first pair has the file's properties.
+    2. Each frame gives a pair with its time and its thumbnail. A thumbnail's longer side has `side` pixels.
+    3. The last pair has the time at which the video ends. If the file's header states a wrong duration, that duration
+       is under "misstated".
+
     Raises InvalidMediaError for a damaged or truncated file.
     """
     with open_film(descriptor, field=field) as (container, stream):
-        size = (0, 0)  # of the thumbnails; known once the first frame is decoded
+        thumbnail_size = (0, 0)  # known once the first frame is decoded
         intact_packets = 0  # of the video stream
-        end = Fraction(0)  # the second at which the longest track ends
-        last = Fraction(0)  # the second at which the last frame ends
+        tracks_end = Fraction(0)  # the second at which the longest track ends
+        video_end = Fraction(0)  # the second at which the last frame ends
         decoder = decoder_of(stream)
-        played = Fraction(0)  # the end of all tracks, without what an edit list cuts off
+        played_end = Fraction(0)  # like `tracks_end`, but without the packets that the file tells players to skip (an edit list)
         for packet in container.demux():
             if packet.pts is not None:
-                until = (packet.pts + (packet.duration or 0)) * packet.time_base
-                end = max(end, until)
+                packet_end = (packet.pts + (packet.duration or 0)) * packet.time_base
+                tracks_end = max(tracks_end, packet_end)
                 if not packet.is_discard:
-                    played = max(played, until)
+                    played_end = max(played_end, packet_end)
             if packet.stream.index != stream.index:
                 continue
             intact_packets += packet.size > 0 and not packet.is_corrupt
             for frame in decoder.decode(packet):
                 if frame.pts is None or frame.time_base is None:
                     continue
-                if size == (0, 0):
+                if thumbnail_size == (0, 0):
                     properties = _properties_of(container, stream, frame, side=side)
-                    size = properties["small"]
+                    thumbnail_size = properties["small"]
                     yield properties, b""
-                last = (frame.pts + (frame.duration or 0)) * frame.time_base
-                yield {"at": float(frame.pts * frame.time_base)}, _thumbnail(frame, size).tobytes()
-        check_not_truncated(container, stream, intact_packets=intact_packets, end=float(end), field=field)
-        if size == (0, 0):
+                video_end = (frame.pts + (frame.duration or 0)) * frame.time_base
+                yield {"at": float(frame.pts * frame.time_base)}, _thumbnail(frame, thumbnail_size).tobytes()
+        check_not_truncated(container, stream, intact_packets=intact_packets, end=float(tracks_end), field=field)
+        if thumbnail_size == (0, 0):
             raise damaged_file_error(field, "no frame of it can be decoded")
         stated = _stated_seconds(container, descriptor)
-        is_misstated = stated and abs(stated - played) > END_SLACK_SECONDS
-        yield {"end": float(last), "misstated": stated if is_misstated else None}, b""
+        is_misstated = stated and abs(stated - played_end) > END_SLACK_SECONDS
+        yield {"end": float(video_end), "misstated": stated if is_misstated else None}, b""
 
 
 def pick_film_frames(

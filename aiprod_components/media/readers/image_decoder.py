@@ -1,6 +1,7 @@
 """Decode uploaded images to upright sRGB, within limits on their size.
 
-This runs in the sandbox, so it imports neither torch nor NumPy, and imports all Pillow plugins that it needs up front.
+This code runs in the sandbox, so it imports neither torch nor NumPy. It imports all Pillow plugins that it needs up front.
+The parameter `field` is the request field that holds the image, and is named in error messages.
 """
 
 import copy
@@ -30,12 +31,13 @@ FORMATS = ("PNG", "JPEG", "WEBP", "AVIF", "HEIF", "GIF")
 # The largest accepted image, in pixels per side and in total: a phone's 64-megapixel photo or panorama.
 MAX_PHOTO_SIDE = 16384
 MAX_PHOTO_PIXELS = 8192 * 8192
-# An image that exceeds MAX_SIDE or MAX_PIXELS is read at half its width and height.
+# An accepted image that exceeds MAX_SIDE or MAX_PIXELS is shrunk to half its width and height.
 MAX_SIDE = 8192
 MAX_PIXELS = 7680 * 4320  # an 8K frame
 MAX_PIXELS_TOGETHER = 2 * MAX_PIXELS  # for all images of one request
-MAX_BYTES = 32_000_000
-MAX_SCANS = 100  # in a JPEG: each scan decodes all pixels again; progressive files have about ten
+MAX_BYTES = 32_000_000  # of one image file
+# A progressive JPEG refines its image in about ten passes, called scans. Each scan makes the decoder process all pixels again.
+MAX_SCANS = 100
 
 # For each EXIF orientation, the transpose that makes the image upright.
 EXIF_TRANSPOSES = {
@@ -57,14 +59,17 @@ PRELOADED_MODULES = (copy, ImageColor, ImagePalette, TiffImagePlugin, WebPImageP
 
 
 def load_heic() -> None:
-    """Register Pillow's HEIC plugin. Only processes that get such a file load its libraries."""
+    """Register Pillow's HEIC plugin. A sandbox process calls this only if it is to decode a HEIC file, to load fewer libraries."""
     from pillow_heif import register_heif_opener
 
     register_heif_opener(decode_threads=0, thumbnails=False, depth_images=False, aux_images=False)
 
 
 def decode_image(data: bytes, *, field: str, max_pixels: int = MAX_PIXELS) -> Image.Image:
-    """Decode an image of at most `max_pixels` pixels; a larger one is refused unread. Raises InvalidMediaError or MemoryError."""
+    """Decode an image. Raises InvalidMediaError or MemoryError.
+
+    If the result would have more than `max_pixels` pixels, the image is refused before it is decoded.
+    """
     with _refusing_damage(field):
         image, metadata = _decode_upright(data, field=field, max_pixels=max_pixels)
         if image.mode in ("RGB", "RGBA") and "transparency" not in image.info:

@@ -1,4 +1,4 @@
-"""Answer an instruction by greedy decoding, with a causal language model from a `transformers` folder. The prompt enhancer uses it."""
+"""Run the language model of the prompt enhancer: a causal model from a `transformers` folder, with greedy decoding."""
 
 from collections.abc import Callable, Iterable
 from contextlib import nullcontext
@@ -19,40 +19,39 @@ from aiprod_components.models.pretrained import load_pretrained
 from aiprod_components.models.text.tokenizer_files import read_tokenizer
 
 TURN_ENDS = ("<|im_end|>", "<|eot_id|>")  # end-of-turn tokens of chat models
-# The model is in a loop if its last LOOP_TOKENS tokens occur LOOP_REPEATS times. Small models never leave a loop.
+# The model counts as stuck in a loop if its last LOOP_TOKENS tokens occur LOOP_REPEATS times in its answer.
+# It is stopped then, because small models never leave a loop.
 LOOP_TOKENS = 12
 LOOP_REPEATS = 3
 
 
 @dataclass(frozen=True)
 class Answer:
-    """The text that the model wrote.
-
-    `ended` is False if it was cut off: at the token limit, or because the model repeated itself, in which case `loops` is True.
-    """
+    """The text that the model wrote."""
 
     text: str
-    ended: bool
-    loops: bool = False
+    ended: bool  # the model finished the text itself; False if it was cut off, at the token limit or in a loop
+    loops: bool = False  # the text was cut off because the model repeated itself
 
 
 class _Float32Products(TorchFunctionMode):
-    """Computes bfloat16 linear layers in float32, converting one layer at a time; float32 weights would take twice the memory.
+    """Computes the matmuls of bfloat16 linear layers in float32, on devices that lack fast bfloat16.
 
-    On a CPU that only emulates bfloat16, this processes the instruction several times faster; for single tokens it
-    makes no difference. On old GPUs, cuBLAS may refuse any product in bfloat16.
+    On a CPU that only emulates bfloat16, the model then reads its input several times faster. Generating a single token
+    is no faster. On old GPUs, cuBLAS may refuse any matmul in bfloat16.
+    Only one layer is converted at a time, because storing all weights in float32 would take twice the memory.
     """
 
     def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         is_bfloat16_linear = func is F.linear and not kwargs and args[0].dtype == torch.bfloat16
-        # On a CPU, only inputs of several tokens are converted.
+        # `args[0]` is the layer's input. On a CPU, it is converted only if it has several tokens.
         if is_bfloat16_linear and (args[0].is_cuda or args[0].shape[-2] > 1):
             return func(*(None if each is None else each.float() for each in args)).bfloat16()
         return func(*args, **(kwargs or {}))
 
 
 def emulates_bfloat16(device: torch.device) -> bool:
-    """Return whether torch has no fast products in bfloat16 for this device."""
+    """Return whether torch lacks fast bfloat16 matmuls on this device."""
     if device.type != "cpu":
         return lacks_bfloat16(device)
     return not (torch.backends.mkldnn.is_available() and torch.ops.mkldnn._is_mkldnn_bf16_supported())

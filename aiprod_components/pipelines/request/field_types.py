@@ -25,7 +25,10 @@ from aiprod_components.values import Footage, InputAudio, InputImage
 
 
 def _require_type(kind: type, what: str) -> Callable[[Any], Any]:
-    """Return a validator that accepts only instances of `kind`. Its error says that the value must be `what`."""
+    """Return a validator that accepts only instances of `kind`.
+
+    `what` completes the error for other values: "an image" gives "must be an image".
+    """
 
     def check(value: Any) -> Any:
         if isinstance(value, kind):
@@ -37,14 +40,18 @@ def _require_type(kind: type, what: str) -> Callable[[Any], Any]:
 
 def _check_prompt(text: str) -> str:
     """Refuse a prompt that has only spaces and control characters."""
-    if all(unicodedata.category(character) in ("Zs", "Zl", "Zp", "Cc", "Cf") for character in text):  # spaces and control characters
+    # Unicode's categories of spaces (Zs), line and paragraph separators (Zl, Zp), and control and format characters (Cc, Cf).
+    if all(unicodedata.category(character) in ("Zs", "Zl", "Zp", "Cc", "Cf") for character in text):
         raise ValueError("says nothing; describe what the video shows")
     return text
 
 
 @dataclass(frozen=True)
 class OneOf:
-    """Annotation of a text field with a fixed set of values. `hint` is added to the error for other values."""
+    """Restricts a text field to the values in `names`, as in `Annotated[str, OneOf(("a", "b"))]`.
+
+    Any other value is refused, with an error that ends with `hint`.
+    """
 
     names: tuple[str, ...]
     hint: str = ""
@@ -61,7 +68,7 @@ class OneOf:
         return value
 
 
-# How media fields appear in the JSON schema.
+# How media fields appear in the JSON schema. "Footage" is a video that a request gives as input.
 IMAGE_SCHEMA = {"type": "string", "contentEncoding": "base64", "contentMediaType": "image/png"}
 FOOTAGE_SCHEMA = {"type": "string", "contentEncoding": "base64", "contentMediaType": "video/mp4"}
 AUDIO_SCHEMA = {"type": "string", "contentEncoding": "base64", "contentMediaType": "audio/wav"}

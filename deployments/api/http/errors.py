@@ -1,7 +1,8 @@
-"""Turn errors into HTTP responses. `service/problems.py` has their statuses.
+"""Turn errors into HTTP responses.
 
-The body is an RFC 9457 document with OpenAI's error object under `error`. Serve's proxy adds `x-request-id` to every
-response.
+`service/problems.py` maps each error to a `Problem`, which has the HTTP status. A response's body is an RFC 9457
+problem document. For OpenAI's clients, the body also has OpenAI's error object, under the key `error`.
+The header `x-request-id` is not set here, because Serve's proxy adds it to every response.
 """
 
 from collections.abc import Mapping
@@ -58,7 +59,8 @@ def respond(problem: Problem, *, headers: Mapping[str, str] | None = None) -> JS
         headers["www-authenticate"] = "Bearer"
     if problem.retry_after is not None:
         headers["retry-after"] = str(problem.retry_after)
-    if not problem.should_retry:  # else OpenAI's client retries 408, 409, 429 and 5xx
+    # Without this header, OpenAI's client retries after the statuses 408, 409, 429 and 5xx.
+    if not problem.should_retry:
         headers["x-should-retry"] = "false"
     return JSONResponse(problem.document(), problem.status, headers, media_type="application/problem+json")
 

@@ -17,11 +17,12 @@ from aiprod_components.extras import install_command
 
 URL_HINT = "use sqlite:///FILE or postgresql://USER:PASSWORD@HOST/NAME"  # the advice in error messages
 INVALID = f"the job database's URL is invalid; {URL_HINT}"
-POOLER_OPTION = "pgbouncer"  # Prisma's option, which says that the URL leads to a pooler
+POOLER_OPTION = "pgbouncer"  # a URL option of the Prisma ORM; it says that the host is a connection pooler
 
 SCHEME = re.compile(r"(?:jdbc:)?(?P<backend>\w+)(?:\+\w+)?://")
-KEYWORDS = re.compile(r"\w+\s*=")  # libpq's other form: host=db user=aiprod
+KEYWORDS = re.compile(r"\w+\s*=")  # matches a connection string that is no URL, such as `host=db user=aiprod`
 # Splits what follows the scheme: USER:PASSWORD@HOSTS/DBNAME?QUERY. The password may contain an unescaped @.
+# In `db:5432/jobs?user=me@corp`, however, 5432 is a port and starts no password. The first lookahead detects this case.
 PARTS = re.compile(
     r"""
     (?:

@@ -1,9 +1,9 @@
 """Keep SQLite able to delete rows on a full disk, and remove the remains of deleted rows from its files.
 
 Deleting a row needs disk space, because SQLite appends the change to its write-ahead log ("the log"). So a spare file
-beside the database reserves some space. On a full disk, a deletion first reuses the space that the log already has.
-If that is too little, it borrows space by shrinking the spare file. It does so in small steps, since the program that
-has filled the disk could take the freed space first.
+beside the database reserves some space. On a full disk, a deletion first reuses the log file's existing space.
+If that space is too small, the deletion borrows more by shrinking the spare file. The spare file shrinks in small steps,
+because the program that has filled the disk could take any space that is freed.
 """
 
 import fcntl
@@ -28,12 +28,14 @@ T = TypeVar("T")
 MIB = 1 << 20
 MAX_SPARE_BYTES = 64 * MIB  # max bytes of the spare file
 SPARE_FRACTION = 0.1  # max fraction of the disk for the spare file
-LOG_WRITES_PER_PAGE = 3  # a deletion has several transactions, so it may write each page to the log this many times
-LOAN_FRACTION = 0.8  # max fraction of the spare file to borrow; the rest is for moving the log into the database
+# Sizes the spare file. A deletion has several transactions, so it may write each database page to the log this many times.
+LOG_WRITES_PER_PAGE = 3
+# The max fraction of the spare file that a deletion borrows. The rest lets the database grow when the log is merged into it.
+LOAN_FRACTION = 0.8
 PIECE_BYTES = 1 << 16  # the step by which the spare file grows or shrinks
-WAIT_SECONDS = 5.0  # max wait for another user of the spare file, and for readers of the log
-BRIEF_SECONDS = 0.1  # max wait for readers when emptying the log, which blocks writers
-REWRITE_SECONDS = 60.0  # when the whole file is rewritten: max wait for a writer, and then for readers
+WAIT_SECONDS = 5.0  # max wait for the lock on the spare file, and for queries that still read the log
+BRIEF_SECONDS = 0.1  # max wait for such queries when the log is emptied; short, because writes are blocked meanwhile
+REWRITE_SECONDS = 60.0  # when the whole database is rewritten (VACUUM): max wait for a running write, and then for queries
 
 
 class SqliteSpace:
@@ -43,13 +45,14 @@ class SqliteSpace:
         self._file = file.resolve()
         self._log = Path(f"{self._file}-wal")
         self._spare = Path(f"{self._file}-spare")
-        # Threads queue on this lock first, since polling the file lock could starve one of them.
+        # The spare file has a file lock, which is taken by polling. Polling could starve a thread, so threads queue here first.
         self._threads = threading.Lock()
 
     def measure(self, reserve_bytes: int | None) -> DiskSpace | None:
-        """Return the total, free and reserved space of the database's disk.
+        """Return the total and free space of the database's disk, and the reserve: the free space below which new work is refused.
 
-        The database file never shrinks. So once free space is below the reserve, the pages of deleted rows count as free.
+        Deleting rows does not shrink the database file, but SQLite reuses their pages. So once free space is below the
+        reserve, those pages count as free.
         """
         space = measure_space(self._file.parent, reserve_bytes)
         if space is None or space.free >= space.reserve:
@@ -58,7 +61,10 @@ class SqliteSpace:
         return replace(space, free=space.free + (self._query_value(unused) or 0))
 
     def is_full(self) -> bool:
-        """Return whether the disk is full, by trying a write: SQLite reports an exceeded quota like any other disk error."""
+        """Return whether the disk is full, by writing a temporary file.
+
+        SQLite's errors cannot tell, because it reports an exceeded quota like any other disk error.
+        """
         try:
             with TemporaryFile(dir=self._file.parent) as probe:
                 probe.write(os.urandom(PIECE_BYTES))

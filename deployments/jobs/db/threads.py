@@ -12,8 +12,9 @@ from typing import TypeVar
 from aiprod_components.errors import DatabaseUnavailableError
 from deployments.jobs.db.database import COMMIT_DEADLINE, UNREACHABLE, Database
 
-THREADS = 12  # fewer than the pool's connections, since heartbeats and the artifact store's threads need connections too
-WRITING_THREADS = 2  # for SQLite: one writes, and the next waits
+# The connection pool has more connections than this, since heartbeats and the artifact store's threads need some too.
+THREADS = 12
+WRITING_THREADS = 2  # for SQLite, which runs one write at a time: one thread writes, while the other waits with the next write
 WAIT_SECONDS = 10.0  # default timeout of a call
 COMMIT_SECONDS = 1.0  # a call may not start its commit this close to the timeout, so that the commit can finish in time
 
@@ -24,16 +25,21 @@ _writing_threads = ThreadPoolExecutor(WRITING_THREADS, "database-writer")
 
 
 async def in_database_thread(call: Callable[..., T], /, *arguments: object, seconds: float | None = None) -> T:
-    """Run `call` in a database thread. After `seconds`, raise DatabaseUnavailableError; the call can then no longer commit."""
+    """Run `call` in a database thread.
+
+    Raises DatabaseUnavailableError after a timeout of `seconds`. The call may still be running then, but cannot commit.
+    """
     return await _run(_threads, partial(call, *arguments), seconds or WAIT_SECONDS)
 
 
 async def in_writing_thread(database: Database, call: Callable[..., T], /, *arguments: object) -> T:
     """Like `in_database_thread`, for writes that many clients request at once.
 
-    SQLite runs one write at a time, so these writes get separate threads there. Otherwise they would block all reads.
+    With SQLite, these writes get their own threads. SQLite runs one write at a time, so waiting writes could otherwise
+    occupy all threads, and leave none for reads.
     """
-    return await _run(_threads if database.writer_queue is None else _writing_threads, partial(call, *arguments), WAIT_SECONDS)
+    threads = _threads if database.writer_queue is None else _writing_threads  # only SQLite has a `writer_queue`
+    return await _run(threads, partial(call, *arguments), WAIT_SECONDS)
 
 
 async def _run(threads: ThreadPoolExecutor, call: Callable[[], T], seconds: float) -> T:
@@ -45,7 +51,7 @@ async def _run(threads: ThreadPoolExecutor, call: Callable[[], T], seconds: floa
 
 @asynccontextmanager
 async def database_limit(seconds: float | None = None) -> AsyncIterator[None]:
-    """End a block that waits for the database with DatabaseUnavailableError after `seconds`."""
+    """Cancel the `async with` block after `seconds`, and raise DatabaseUnavailableError. For blocks that wait for the database."""
     try:
         async with asyncio.timeout(seconds or WAIT_SECONDS):
             yield

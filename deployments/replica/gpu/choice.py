@@ -1,9 +1,11 @@
 """Pin a replica to one of the GPUs that its deployment lists in an environment variable.
 
-Ray treats all GPUs of a node as equal, and packs a fractional request onto the fullest one that fits. So two decoders may end up on one
-GPU and two denoisers on another. A deployment can therefore list its GPUs. Each replica takes one of them, by holding a lock
-file until it exits. Such a replica needs no `num_gpus`, so it can share a GPU that Ray has given entirely to a rank of a
-multi-GPU replica.
+Ray treats all GPUs of a node as equal. A replica that asks for a fraction of a GPU gets the fullest GPU on which it
+fits. So two decoders may end up on one GPU, and two denoisers on another.
+
+To choose the GPUs itself, a deployment lists them. Each of its replicas takes one of these GPUs, by holding that GPU's
+lock file until the replica exits. Such a replica does not ask Ray for `num_gpus`. So it can even share a GPU that Ray
+has given entirely to a multi-GPU replica.
 """
 
 import math
@@ -26,22 +28,26 @@ from aiprod_components.errors import ConfigError
 from aiprod_components.stage_table import STAGES
 
 # Names of environment variables.
-GPUS = "AIPROD_CARDS"  # the deployment's GPUs, such as 0,1,2: positions among the GPUs that the node was started with
+GPUS = "AIPROD_CARDS"  # the deployment's GPUs, such as 0,1,2: indices into the node's CUDA_VISIBLE_DEVICES, if that is set
 VAE_MEMORY = "AIPROD_VAE_ROOM_GB"  # the GPU memory in GB that a VAE may use for its tiles
-KEEP_VISIBLE = "RAY_EXPERIMENTAL_NOSET_CUDA_VISIBLE_DEVICES"  # without it, Ray hides all GPUs but its own choice
+KEEP_VISIBLE = "RAY_EXPERIMENTAL_NOSET_CUDA_VISIBLE_DEVICES"  # without it, a replica sees only the GPUs that Ray has assigned to it
 
-# A replaced replica keeps its GPU while it finishes its calls, for up to its stage's `drain_seconds`.
-GPU_WAIT_SECONDS = 2 * max(stage.drain_seconds for stage in STAGES.values())  # seconds to wait for a replaced replica to free its GPU
+# How long a new replica waits for a free GPU. The replica that it replaces keeps its GPU until its calls are finished,
+# which may take up to the stage's `drain_seconds`.
+GPU_WAIT_SECONDS = 2 * max(stage.drain_seconds for stage in STAGES.values())
 
 
 def take_gpu() -> str | None:
-    """Return CUDA's name for this replica's GPU, or None where Ray chooses. Raises ConfigError."""
+    """Take a GPU for this replica, and return its entry for CUDA_VISIBLE_DEVICES. Raises ConfigError.
+
+    Returns None if the deployment lists no GPUs, so that Ray chooses.
+    """
     return _taken_gpu()[0] if os.environ.get(GPUS) else None
 
 
 @cache
 def _taken_gpu() -> tuple[str, BaseFileLock]:
-    """Lock one of the deployment's GPUs, and return its name and the lock. The cache holds the lock until the process exits."""
+    """Lock one of the deployment's GPUs, and return its name and the lock. `@cache` keeps the lock alive until the process exits."""
     context = ray.get_runtime_context()
     if context.get_placement_group_id() is not None:
         raise ConfigError(f"{GPUS} does not go with placement_group_bundles; leave it out of the config")

@@ -27,20 +27,24 @@ class Filters(BaseModel, extra="forbid"):
     tenant: Name | None = Field(default=None, description="Jobs of this tenant.")
     key: KeyId | None = Field(default=None, description="Jobs of the API key with this id.")
     user: Name | None = Field(default=None, description="Jobs with this `user` in their request.")
-    model: Name | None = Field(default=None, description="Jobs of this model, served or not, or of MODEL/PIPELINE.")
+    model: Name | None = Field(
+        default=None,
+        description="Jobs of this model, even if it is not served now. MODEL/PIPELINE selects one of its pipelines.",
+    )
     status: Status | None = Field(default=None, description="Jobs with this status.")
     error: Id | None = Field(default=None, description="Jobs that failed with this code.")
     since: Name | None = Field(
         default=None,
+        # A job that has ended is selected by its end, and a queued or running job by its creation.
         description=f"Jobs that ended, or live jobs created, from then on: {TIME_FORMATS}.",
     )
     until: Name | None = Field(
         default=None,
-        description="The same up to then; a month or a day is included.",
+        description="Like `since`, but up to this time. A month or a day is included up to its end.",
     )
 
     def given(self) -> dict[str, Any]:
-        """Return the filters that have a value."""
+        """Return the filters that have a value. They include `ids`, which only the subclass `BulkFields` has."""
         return self.model_dump(include={*Filters.model_fields, "ids"}, exclude_none=True)
 
 

@@ -1,13 +1,14 @@
 """Validate a request's body, and turn it into a pipeline's request and its plan.
 
-Clients use OpenAI's field names, and a pipeline's request has its own:
+A body uses OpenAI's field names. A pipeline's request names some of these fields differently:
 
+    in the body      in the request
     seconds          num_frames
     size             width and height
     input_reference  image
     fps              frame_rate
 
-All other fields have the same name in both, so a new pipeline needs no change here. `body_model` builds the pydantic
+Other fields have the same name in both, so a new pipeline needs no change here. `body_model` builds the pydantic
 model that validates a body for one pipeline. Media come as data URLs or files (`uploads.py`).
 """
 
@@ -81,11 +82,12 @@ from deployments.service.parsing.other_clients import errors_as_sent, list_refer
 from deployments.service.parsing.shapes import Change, Shape, split_shape
 from deployments.service.parsing.uploads import MEDIA, MEDIA_NAMES, Uploads, unwrap_media
 
-# The client's names for a request's fields, where they differ.
+# Maps a field's name in a pipeline's request to its name in a client's body, where the two differ.
 RENAMED = {"frame_rate": "fps", "image": "input_reference", "extends": "video"}
 PART_OF = {"height": "size", "width": "size"}  # request fields that clients set through another field
-INTERNAL = ("extends",)  # request fields that only extensions set, and clients cannot
-AUTO = "auto"  # a `size` that means the same as leaving it out
+INTERNAL = ("extends",)  # request fields that clients cannot set; the server sets `extends` when it extends a video
+AUTO = "auto"  # `size: "auto"` means the same as leaving `size` out
+# Without a size, the video gets the aspect ratio of the input, and as many pixels as the default size has.
 SIZE_HELP = "WIDTHxHEIGHT in pixels. Left out or `auto`: the shape of a given image or video, at the default's area."
 # WIDTHxHEIGHT, also with spaces, another multiplication sign, or numbers such as 512.0.
 SIZE = re.compile(r"\s*(\d{1,5})(?:\.0+)?\s*[xX×*]\s*(\d{1,5})(?:\.0+)?\s*")
