@@ -6,7 +6,7 @@
             print(event)
         Path("ball.mp4").write_bytes(client.download(video.id))
 
-Its messages are those of `deployments/api/proto/aiprod/v1/video.proto`.
+The protobuf messages are defined in `deployments/api/proto/aiprod/v1/video.proto`.
 """
 
 import json
@@ -42,7 +42,8 @@ except ImportError as error:
 # The request fields that have a protobuf field of their own. All others are sent in the message's generic `settings`.
 _PROTOBUF_FIELDS = {field.name for field in pb.CreateVideoRequest.DESCRIPTOR.fields} - {"settings", "files"}
 STATUSES = [name.lower() for name, number in pb.Video.Status.items() if number]  # job statuses; the enum's 0 means unspecified
-CREATES_IN_FLIGHT = 16  # requests that `create_many` keeps in flight; they hide the round trip, but each is held in memory
+# The number of requests that `create_many` keeps in flight. More requests hide more network latency, but take more memory.
+CREATES_IN_FLIGHT = 16
 UPLOAD_CHUNK_BYTES = 2**20  # bytes of an upload per message
 CHANNEL_OPTIONS = {
     # A stream may be silent for hours, so pings detect a dead connection. Servers refuse more than one ping in five minutes.
@@ -54,12 +55,15 @@ CHANNEL_OPTIONS = {
 
 def ask_for(prompt: str, settings: VideoSettings = VideoSettings()) -> pb.CreateVideoRequest:
     """Build the request message for `GrpcClient.create`, `generate` and `plan`."""
-    # Files are sent as raw bytes in `request.files`, instead of as data URLs in the body. A list of videos or audio files
-    # refers to its entries there by name, such as `reference_videos.0`. Only lists of images stay in the body.
+    # The HTTP API takes files as data URLs in the JSON body. Here they are attached as raw bytes, in `request.files`.
+    # FILES has the settings that are one file, and FILE_LISTS has the settings that are a list of files.
     attachments = {name: getattr(settings, setting) for setting, (name, _) in FILES.items()}
-    lists = [name for name, key in FILE_LISTS.items() if key != "image_url" and getattr(settings, name)]
-    body = replace(settings, **dict.fromkeys([*FILES, *lists])).body(prompt)
-    for name in lists:
+    # Lists of videos and of audio files are attached too. Only lists of images stay in the body.
+    attached_lists = [name for name, key in FILE_LISTS.items() if key != "image_url" and getattr(settings, name)]
+    cleared_settings = dict.fromkeys([*FILES, *attached_lists])
+    body = replace(settings, **cleared_settings).body(prompt)
+    for name in attached_lists:
+        # The body refers to each file of the list by its attachment's name, such as `reference_videos.0`.
         files = {f"{name}.{index}": media for index, media in enumerate(as_list(getattr(settings, name)))}
         body[name] = [{"file": attachment_name} for attachment_name in files]
         attachments |= files

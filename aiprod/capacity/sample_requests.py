@@ -1,4 +1,7 @@
-"""Build the sample requests from which a family's memory is estimated. Models that require images get grey ones."""
+"""Build the sample requests from which a family's memory use is estimated.
+
+If a model requires input images, its requests get plain grey images.
+"""
 
 import io
 from collections.abc import Mapping
@@ -23,14 +26,15 @@ def default_request(family: Family) -> VideoRequest:
 
 
 def smallest_request(family: Family) -> VideoRequest:
-    """Return the request for the shortest and smallest video, in one stage and without guidance."""
+    """Return the request for the shortest and smallest video. If the family allows, it has one stage and no guidance."""
     pipeline = ONE_STAGE_PIPELINE if ONE_STAGE_PIPELINE in pipelines_of(family) else default_pipeline(family)
     unguided = {name: value for name, value in UNGUIDED.items() if name in fields_of(pipeline, family)}
     fields = unguided | _min_fields(family, pipeline)
-    # Parse once at the default size, to ask that request for its valid sides and frame counts. The first of each is the smallest.
-    usual = parse_request(fields, family=family)
-    size = {} if family.has_one_size else dict.fromkeys(("height", "width"), usual.sides(family)[0])
-    return parse_request(fields | size | {"num_frames": usual.lengths(family)[0]}, family=family)
+    # Only a parsed request can list its valid heights and widths (`sides`) and frame counts (`lengths`), smallest first.
+    # So parse the fields once at the default size.
+    at_default_size = parse_request(fields, family=family)
+    size = {} if family.has_one_size else dict.fromkeys(("height", "width"), at_default_size.sides(family)[0])
+    return parse_request(fields | size | {"num_frames": at_default_size.lengths(family)[0]}, family=family)
 
 
 def grey_image(family: Family) -> bytes:
@@ -44,7 +48,7 @@ def _min_fields(family: Family, pipeline: str) -> dict[str, Any]:
     """Return the fewest fields of a valid request: a prompt, the pipeline, and a grey image wherever the family requires one."""
     grey = {name: InputImage(grey_image(family)) for name in family.required_fields}
     images: dict[str, Any] = dict(grey)
-    # Two fields wrap their image: `image` in an object, and `reference_images` in a tuple.
+    # Two fields do not take a bare image: `image` takes an object, and `reference_images` takes a tuple.
     if "image" in grey:
         images["image"] = {"picture": grey["image"]}
     if "reference_images" in grey:

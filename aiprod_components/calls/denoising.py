@@ -15,7 +15,11 @@ if TYPE_CHECKING:  # so that planning does not load torch
 
 @dataclass(frozen=True)
 class Denoise(Call["Latents"]):
-    """Stage 1: turn noise into latents. `pins` hold latents fixed, and `guides` condition the video (see `sampling.py`)."""
+    """Stage 1: turn noise into latents.
+
+    `pins` are latents that stay fixed in the video, such as a given first frame. `guides` are latents that the network
+    sees in addition to the video, such as a reference clip. `sampling.py` defines both.
+    """
 
     stage: ClassVar[str] = "denoiser"
     prompt_embeds: Input["PromptEmbeds"]
@@ -32,15 +36,15 @@ class Denoise(Call["Latents"]):
 
     @property
     def left_out(self) -> str | None:
-        """The skipped work as text for a receipt, such as "12 of 60 passes", or None."""
+        """The forward passes that step skipping leaves out, as text for a receipt: "12 of 60 passes", or None."""
         return describe_skipped_passes(self.skipped_in(self.steps), computed=self.sampling.network_calls)
 
     def skipped_in(self, steps: int) -> int:
-        """Count the forward passes that step skipping saves in the call's first `steps`."""
+        """Count the forward passes that step skipping saves, from the call's start until `steps` sampler steps are done."""
         return self.sampling.skipped_in(steps)
 
     def passes_in(self, steps: int) -> int:
-        """Estimate the number of forward passes in the call's first `steps`."""
+        """Estimate the forward passes that are computed, from the call's start until `steps` sampler steps are done."""
         passes_without_skipping = replace(self.sampling, skips=None).network_calls
         return round(passes_without_skipping * steps / self.steps) - self.skipped_in(steps)
 

@@ -1,7 +1,7 @@
-"""Validate handwritten files, such as recipes, against pydantic models.
+"""Validate handwritten files, such as training recipes, against pydantic models.
 
-Unambiguous slips are corrected: letter case, spaces and hyphens in keys and choices, and numbers in quotes or with a
-decimal comma.
+Small mistakes ("slips") are corrected if their meaning is clear. Keys and choices may differ in letter case, spaces
+and hyphens. Numbers may be in quotes, or have a decimal comma.
 """
 
 import re
@@ -39,7 +39,7 @@ def read_model(path: str | Path, model: type[M]) -> M:
 
 
 def validate_file(file: YamlFile, model: type[M], *, refuse: ErrorType = InvalidRequestError) -> M:
-    """Validate a file's content as this model, after correcting unambiguous slips."""
+    """Validate a file's content against `model`, after correcting slips. `refuse` is the exception class to raise."""
     if not isinstance(file.content, Mapping):
         raise refuse(f"{file.path} must have the fields {', '.join(model.model_fields)}, got {shown(file.content)}", field=file.path)
     if errors := correct_slips(file.content, model):
@@ -57,7 +57,7 @@ def correct_slips(content: Any, model: type[BaseModel], *, strict: bool = False)
             errors = error.errors(include_url=False)
         else:
             return []
-        corrected = [_correct(content, fault, model) for fault in errors]
+        corrected = [_correct(content, details, model) for details in errors]
         if not any(corrected):
             return errors
 

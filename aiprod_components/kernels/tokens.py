@@ -1,8 +1,11 @@
-"""Fuse the norms, gates and rotations between the matmuls of Wan, LTX-2 and H3 blocks, each sequence into one FP32 kernel.
+"""Speed up the transformer blocks of Wan, LTX-2 and MiniMax-H3 by fusing the small operations between their matmuls.
 
-A gate, shift or scale has the shape batch x groups x width. A group is a run of consecutive tokens with one noise
-level, and all groups are equally long. Alternatively, `groups` gives each token's group index, and the whole batch
-shares the groups.
+Those operations are norms, gates and RoPE rotations. Each function here runs a sequence of them as one FP32 kernel.
+
+The blocks modulate tokens with a gate, a shift and a scale, which depend on the noise level. Tokens with the same
+noise level form a group, so these three tensors have the shape batch x groups x width. By default, the groups are
+equally long runs of consecutive tokens. Alternatively, the argument `groups` gives each token's group index, and
+the whole batch shares the groups.
 
 The `_*_trial` functions build the inputs on which each Triton kernel is checked against its PyTorch form (see
 `fused.py`). In them, `noise(*shape)` returns a random tensor.
@@ -48,15 +51,18 @@ class Angles(NamedTuple):
 
 
 def _norm_trial(kind: Any, noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
+    # The sizes are: a batch of 2, 2 groups, and one slice each for shift and scale.
     shift, scale = noise(2, 2, 2, WIDTH).unbind(dim=2)
     return noise(2, tokens, WIDTH) + 1, Norm(kind, 1e-6, noise(WIDTH), shift, scale)
 
 
 def _add_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
+    """Return `x`, `update` and `gate` for `add_gated`, with a batch of 2 and one group."""
     return noise(2, tokens, WIDTH), noise(2, tokens, WIDTH), noise(2, 1, WIDTH)
 
 
 def _add_norm_trial(kind: Any, noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
+    """Return `x`, `update`, `gate` and `norm` for `add_and_normalize`."""
     return *_add_trial(noise, tokens), _norm_trial(kind, noise, tokens)[1]
 
 

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from aiprod_components.stages.distributed.rank_group import Ranks
 
 # The stages that are the same in every architecture that has them.
+# A `StageCode` takes the stage's class, and then the names of the networks that the stage loads.
 PROMPT_ENHANCER = StageCode(f"{__name__}.prompt_enhancer:PromptEnhancer", exists=lambda family: family.prompt_enhancer is not None)
 REWARD = StageCode(f"{__name__}.reward:Reward", ("vae",), exists=lambda family: family.has_reward)
 OPTICAL_FLOW = StageCode(f"{__name__}.optical_flow:FlowEstimator", ("raft",), exists=lambda family: family.limits.max_frames > 1)
@@ -25,12 +26,15 @@ OPTICAL_FLOW = StageCode(f"{__name__}.optical_flow:FlowEstimator", ("raft",), ex
 
 def stages_of(family: Family) -> tuple[str, ...]:
     """Return the stages that a family has, in the order in which they run."""
-    own = family.architecture.stages
-    return tuple(stage for stage in STAGES if stage in own and own[stage].exists(family))
+    code_by_stage = family.architecture.stages
+    return tuple(stage for stage in STAGES if stage in code_by_stage and code_by_stage[stage].exists(family))
 
 
 def stages_on_ranks(family: Family, stages: Iterable[str]) -> list[str]:
-    """Return those of a process's `stages` that can divide their work among its ranks (GPUs). The others run on rank 0 only."""
+    """Return the stages among `stages` that can divide their work among several ranks (GPUs).
+
+    The other stages of a multi-GPU replica run on rank 0 only. For those, `sharing_error` returns the reason.
+    """
     return [stage for stage in stages if family.sharing_error(stage) is None]
 
 
@@ -38,7 +42,7 @@ class IdleStage:
     """Replaces a stage whose weights are missing, so that the same config still serves the family's other stages."""
 
     def __init__(self, missing: str) -> None:
-        self._missing = missing
+        self._missing = missing  # a text that says which weights are missing, and how to get them
 
     def run(self, call: Any, progress: Any) -> Any:
         """Raise CheckpointError. Requests that need this stage are refused before they get here."""
@@ -46,7 +50,7 @@ class IdleStage:
 
 
 def make_stage(name: str, family: Family, *, device: "torch.device", ranks: "Ranks | None" = None) -> Any:
-    """Load the stage `name` of a family into this process, or with `ranks` into several processes that share its work.
+    """Load the stage `name` of a family into this process. With `ranks`, load it into several processes that share its work.
 
     If the weights of an optional stage are missing, the result is an `IdleStage`. Raises CheckpointError if weights
     cannot be loaded, and ConfigError if the stage cannot run on several ranks.
@@ -54,7 +58,7 @@ def make_stage(name: str, family: Family, *, device: "torch.device", ranks: "Ran
     if missing := family.missing_weights.get(name):
         return IdleStage(missing)
     if device.type != "meta":
-        family.pull_helpers(name)
+        family.pull_helpers(name)  # downloads the helper models and LoRAs that the stage uses
     make = family.architecture.stages[name].load()
     if ranks is None:
         return make(family, device=device)

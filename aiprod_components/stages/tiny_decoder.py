@@ -1,4 +1,7 @@
-"""Decode latents with a family's tiny decoder, a fast approximation of its VAE, into a whole video or a few small preview frames."""
+"""Decode latents quickly with a tiny decoder (TAEHV), which approximates the family's VAE.
+
+The result is either a whole video or a few small preview frames.
+"""
 
 import math
 from collections.abc import Iterator, Sequence
@@ -24,13 +27,14 @@ Clip = Float[Tensor, "1 C T h w"]  # the latents of one chunk of a video
 
 PREVIEW_FRAMES = 9  # a preview's max number of frames
 PREVIEW_SIDE = 384  # a preview's max side in pixels
-# Peak memory of a block in multiples of its input, for each variant of the network.
+# Two constants for the memory estimate in `working_bytes`.
+# The peak memory of one block of the network, in multiples of the block's input, for each of TAEHV's three forms.
 BLOCK_COPIES = {"base": 6, "wide": 6, "super": 10}
-OUTPUT_BYTES = 8  # bytes for each output value while frames are rounded to uint8
+OUTPUT_BYTES = 8  # bytes per pixel and channel while frames are rounded to uint8
 
 
 class TinyDecoderRunner:
-    """A tiny decoder on a device. On a GPU it computes in float16, as its author does."""
+    """Runs a tiny decoder on a device. On a GPU it computes in float16, as TAEHV's original code does."""
 
     def __init__(self, family: Family, *, device: torch.device) -> None:
         """Load the family's tiny decoder. Raises CheckpointError."""
@@ -42,19 +46,21 @@ class TinyDecoderRunner:
 
     @torch.inference_mode()
     def frames(self, clips: Sequence[Clip], progress: Progress, *, overlap: int) -> Iterator[Pixels]:
-        """Decode a video's chunks, and yield the frames of one latent frame at a time.
+        """Decode a video's chunks (`clips`). For each latent frame, yield the video frames that it decodes to.
 
-        Each chunk after the first repeats `overlap` frames of the previous one, which are left out.
+        Each chunk after the first begins with `overlap` frames that repeat the previous chunk. They are left out.
         """
         done = 0
         total = sum(clip.shape[2] for clip in clips)
         for number, clip in enumerate(clips):
-            repeated = overlap if number else 0
+            frames_to_skip = overlap if number else 0
+            # The network has two parts. `features` yields one latent frame's activations, with a row for each video frame.
+            # `draw` runs the last layers, which turn such rows into pixels.
             for features in self._network.features(clip):
-                if repeated < len(features):
+                if frames_to_skip < len(features):
                     # Draw one frame at a time, since the last layers have the largest tensors.
-                    yield to_host(_in_bytes([self._network.draw(frame) for frame in features[repeated:].split(1)]))
-                repeated = max(repeated - len(features), 0)
+                    yield to_host(_in_bytes([self._network.draw(frame) for frame in features[frames_to_skip:].split(1)]))
+                frames_to_skip = max(frames_to_skip - len(features), 0)
                 done += 1
                 progress.advance(done, total)
 

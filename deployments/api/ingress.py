@@ -1,4 +1,4 @@
-"""Define the ingress: the Serve deployment that answers HTTP and gRPC requests, and reports on the cluster."""
+"""Define the ingress: the Serve deployment that answers HTTP and gRPC requests, including those for health and metrics."""
 
 import asyncio
 from collections.abc import Mapping, Sequence
@@ -39,7 +39,8 @@ from deployments.telemetry.setup import start_telemetry
 log = logger(__name__)
 
 CANCEL_SECONDS = 35.0  # how long a cancellation waits for the job's replica to finish its current step
-# Ray runs at most RAY_MAX_CONCURRENCY concurrent calls in a replica. Streams may occupy all but NON_STREAM_CALLS of them.
+# By default, Ray runs at most RAY_MAX_CONCURRENCY calls at once in a replica. A stream is a request that stays open for
+# long, so streams could occupy all of these calls. NON_STREAM_CALLS calls are reserved for health checks and short requests.
 RAY_MAX_CONCURRENCY = 1000
 NON_STREAM_CALLS = 100
 
@@ -58,12 +59,13 @@ class Ingress(UnhealthyAfterShutdown):
             load_errors=self._loaded.load_errors,
             default=self._loaded.default,
             aliases=args.aliases,
-        ).prepare()
+        ).prepare()  # builds all request schemas now, so that no request waits for that
         self._dispatcher = cluster.connect_handle(dispatcher)
-        # Tells a dispatcher, in the background, that there are new jobs to claim.
+        # Tells a dispatcher, in the background, that there are new jobs to claim. The dispatcher does not need their ids.
         self._wake_notices = JobNotifier(lambda ids: self._dispatcher.wake.remote(), about="new jobs")
         storage = call_with_retries(open_storage, args)
         self._args = args
+        # Collects the cluster's health, graph and metrics.
         self._report = ClusterReport(
             args,
             self._loaded,
@@ -72,11 +74,13 @@ class Ingress(UnhealthyAfterShutdown):
             dispatchers=self._dispatcher,
             ingresses=cluster.peer(INGRESS),
         )
-        self._head = self._report.head  # the cached last report of Ray's head
+        self._head = self._report.head  # caches what Ray's head node last said about the cluster
+        # The service's three ways to reach the dispatchers: wake them, cancel a job, and drain the cluster.
         dispatchers = Dispatchers(self._wake, self._cancel, ClusterDrain(cluster, self._dispatcher))
         self._service = VideoService(args, self._reader, storage, dispatchers, max_streams=_max_streams())
         needs_keys = self._service.authenticator.keys_required
-        check_exposure(needs_keys=needs_keys)
+        check_exposure(needs_keys=needs_keys)  # refuses to serve without API keys behind HAProxy
+        # Answers the calls from the front, which is our code in Serve's proxy.
         self._front_calls = FrontCalls(storage, needs_keys=needs_keys)
         self.grpc_service = GrpcService(self._service, health=self._health, local_only=not needs_keys, public_url=args.public_url)
 

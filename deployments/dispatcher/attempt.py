@@ -17,15 +17,18 @@ from deployments.scheduling.job_priority import JobClass, JobPriority
 class State(Enum):
     """Says how far an attempt has got."""
 
-    WORKING = auto()  # a cancellation or a lost lease stops it
-    ENDING = auto()  # its outcome is being written, which ends the lease; a heartbeat that then misses the lease stops nothing
+    WORKING = auto()  # the job is running; a cancellation or a lost lease stops the attempt
+    # The job's outcome is being written. That write ends the lease. So if the heartbeat, which renews leases, now finds
+    # the lease gone, it must not stop the attempt.
+    ENDING = auto()
     LOST = auto()  # the job belongs to another attempt, or has ended
 
 
 class Attempt:
     """Holds one attempt at a job, and starts `work(attempt)` as its asyncio task.
 
-    An attempt can have several tries: after a transient error, it may run the job's plan again without requeueing the job.
+    An attempt begins when a dispatcher claims the job. After a transient error, the attempt may run the job's plan again
+    without requeueing the job. Each such run of the plan is called a try.
     """
 
     def __init__(self, job: Job, priority: JobPriority, work: Callable[["Attempt"], Coroutine[Any, Any, None]]) -> None:
@@ -33,14 +36,15 @@ class Attempt:
         self.claim = Claim.of(job)
         self.run: JobRun | None = None  # set once the job is planned
         self.priority = priority
-        self.workers_lost = job.workers_lost  # the failed tries that count toward `max_attempts`
-        self.failed_tries = job.workers_lost  # also includes this attempt's failed tries that do not count toward that limit
+        # Two counts of failed tries. Both start at the count that earlier attempts have stored with the job.
+        self.workers_lost = job.workers_lost  # grows with failures that count toward `max_attempts`, such as a lost replica
+        self.failed_tries = job.workers_lost  # grows with every failure that this attempt retries
         self.state = State.WORKING
         self.began_at = time.monotonic()
         self.has_reported = False  # whether a stage has sent a progress report
         self.settled_job: Job | None = None  # the job's row after this attempt wrote its outcome
         self.queried_stage: str | None = None  # during planning: the stage (FAMILY.STAGE) that is being asked for its fingerprint
-        # `interrupt_calls` makes this timeout expire, which cancels the block in `interruptible_calls`.
+        # The timeout around the block in `interruptible_calls`. It has no deadline until `interrupt_calls` makes it expire.
         self._interrupter: asyncio.Timeout | None = None
         self._interrupt_reason = ""  # the reason that `interrupt_calls` was called with
         self.task = asyncio.create_task(work(self))

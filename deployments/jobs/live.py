@@ -1,8 +1,9 @@
-"""Read queued and running ("live") jobs, and completed ones, for autoscaling, estimates and timelines.
+"""Read jobs from the database for autoscaling, estimates and timelines. A job is "live" while it is queued or running.
 
 A job's `work` is a JSON text that lists its steps, each with its stage and its amount of compute (see `work.py`).
-A `deadline` is that of the job's batch, in Unix seconds, or None for a job outside a batch.
-While the queue is paused, waiting jobs and lines are left out.
+A batch is a file with one request on each line. The lines are turned into jobs gradually.
+A job's `deadline` is its batch's deadline in Unix seconds, or None for a job outside a batch.
+While the queue is paused, the queries leave out waiting jobs and the lines that have no job yet.
 """
 
 from collections.abc import Sequence
@@ -19,14 +20,16 @@ from deployments.jobs.tables import batch_lines, batches, is_claimed, is_paused,
 from deployments.jobs.transitions import JOB_COLUMNS
 
 _is_new = jobs.c.attempt == literal_column("0")  # the job has never been claimed
-_has_work = jobs.c.work.is_not(None)  # its work is recorded, which older releases did not do
+_has_work = jobs.c.work.is_not(None)  # false for jobs from older releases, which did not record `work`
+# The columns of a `StartedJob`. The column `stages` holds the receipts.
 _started = select(jobs.c.family, jobs.c.work, jobs.c.stages, jobs.c.progress, jobs.c.deadline).where(_has_work)
 # The number of queued jobs that have never been claimed, grouped by family, work and deadline.
 _new = select(jobs.c.family, jobs.c.work, func.count(), jobs.c.deadline).where(is_queued, _is_new, _has_work, ~is_paused)
 NEW = _new.group_by(jobs.c.family, jobs.c.work, jobs.c.deadline)
-# For each deadline of a running batch: the lines that have no job yet, and the seconds that remain.
-# Such lines are either not read from the file yet, or deferred for a later try.
+# The number of a batch's lines that were read from its file, but are deferred for a later try.
 _deferred = select(func.count()).where(batch_lines.c.batch == batches.c.id, batch_lines.c.place == DEFERRED).scalar_subquery()
+# For each deadline of a running batch: the number of lines that have no job yet, and the seconds until the deadline.
+# These are the lines that are not read yet (`total - taken`), and the deferred lines.
 UNREAD = (
     select(batches.c.deadline, func.sum(batches.c.total - batches.c.taken + _deferred), batches.c.deadline - Clock())
     .where(is_unfinished_batch, batches.c.outcome.is_(None), ~is_paused)
@@ -34,7 +37,7 @@ UNREAD = (
 )
 REQUEUED = _started.where(is_queued, ~_is_new, ~is_paused)  # jobs that are queued again after an attempt
 CLAIMED = _started.where(is_claimed)
-# The latest jobs that were completed after the time `at`, up to `most` of them.
+# The latest completed jobs. The parameter "at" is the time after which they completed, and "most" is their max number.
 COMPLETED_SINCE = (
     select(jobs.c.family, jobs.c.work, jobs.c.stages, jobs.c.completed_at)
     .where(jobs.c.completed_at > bindparam("at"), jobs.c.status == COMPLETED, _has_work)
@@ -45,7 +48,7 @@ COMPLETED_SINCE = (
 
 @dataclass(frozen=True)
 class NewJobs:
-    """The number of jobs of a family that need equal work and have never been claimed."""
+    """Counts the jobs that have never been claimed and have the same family, work and deadline."""
 
     family: str
     work: str
@@ -55,7 +58,7 @@ class NewJobs:
 
 @dataclass(frozen=True)
 class StartedJob:
-    """A live job that has been claimed: receipts of its finished steps, and progress of the current one."""
+    """A live job that was claimed at least once. It has the receipts of its finished steps, and the current step's progress."""
 
     family: str
     work: str

@@ -1,7 +1,7 @@
-"""Define the classes that Serve deploys for stages. Each forwards its calls to a replica (`replica.py`).
+"""Define the thin classes that Serve deploys for stages. Each class forwards its methods to an object of `replica.py`.
 
-Serve imports this module to build the application, and no replica starts until that build has ended.
-To keep the build short, `replica.py`, which loads torch, is imported only in the replica's own process.
+The classes exist because `replica.py` loads torch, which is slow. Serve imports this module to build the application,
+and no replica starts until that build has ended. So `replica.py` is imported only later, in the replica's own process.
 """
 
 from collections.abc import Mapping
@@ -27,14 +27,14 @@ class _Deployed(UnhealthyAfterShutdown, Generic[R]):
     async def run(self, order: Order, /, **inputs: Sealed | CachedStep) -> Sealed:
         """Run one step. `inputs` are the results of earlier steps, by step name."""
         # Here a call's result, such as latents, enters the object store: Ray puts the returned envelope (`Sealed`) there.
-        # The dispatcher passes only a reference to it to the next stage.
+        # The dispatcher gets only a reference to the envelope, and passes that reference to the next stage.
         return await self._replica.run(order, **inputs)
 
     async def fingerprint(self, family: str | None = None) -> str:
         return await self._replica.fingerprint(family)
 
     async def steps(self) -> int:
-        """Return how many steps the replica has taken since its start."""
+        """Return how many sampler steps, or other parts of calls, the replica has computed since its start."""
         return await self._replica.steps()
 
     async def record_routing_stats(self) -> dict[str, Any]:

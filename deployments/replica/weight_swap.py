@@ -21,7 +21,7 @@ from aiprod_components.warm_up import warm_up
 class SwappableStage:
     """Holds a stage whose weights can be replaced. `stage` is the loaded stage, or None before `load`.
 
-    `weights` is the folder with the stage's own weights, or None if it uses its family's.
+    `weights` is the folder whose weights replace the family's weights in this stage, or None if nothing is replaced.
     `ranks` are the processes of a multi-GPU replica. `vae_budget` is the GPU memory that a VAE may use for its tiles.
     """
 
@@ -30,11 +30,11 @@ class SwappableStage:
     ) -> None:
         self.family = family
         self.name = name
-        self.stage_id = f"{family.name}.{name}"  # the stage's name among those of all families
+        self.stage_id = f"{family.name}.{name}"  # unique across families
         self._device = device
         self._ranks = ranks
         self._vae_budget = vae_budget
-        self._served = family  # the family with this stage's current weights in place of its own
+        self._served = family  # the family that `stage` was loaded from; unlike `family`, it includes `weights`
         self.weights: str | None = None
         self.stage: Any = None
         self._failure: str | None = None
@@ -51,7 +51,7 @@ class SwappableStage:
         return self._served.fingerprint
 
     def prepare(self, weights: str | None) -> Family:
-        """Check a folder of weights, and return a copy of the family in which this stage uses them.
+        """Check a folder of weights, and return a copy of the family in which this stage uses those weights.
 
         With None, the stage uses the family's own weights. Any thread may call this. Raises CheckpointError.
         """

@@ -1,4 +1,9 @@
-"""Delete jobs with the results that only they own, evict results beyond the cache's size, and clean up files left by a crash."""
+"""Delete what the server no longer needs from the artifact store and the database.
+
+- `erase` deletes jobs, with the cached results that no other job owns.
+- `sweep` erases expired jobs, and evicts results while the result cache is too large.
+- `delete_orphans` is the periodic cleanup. Among other things, it deletes the files that a crash has left without a row.
+"""
 
 import math
 import secrets
@@ -17,9 +22,10 @@ log = logger(__name__)
 
 ROWS_AT_ONCE = 200  # rows that are deleted per transaction
 JOBS_AT_ONCE = 20  # jobs erased together; few, since a long video has hundreds of results
-SWEPT_AT_ONCE = 60  # expired jobs that one sweep claims at a time; other dispatchers skip those
-FOLDERS_AT_ONCE = 10_000  # video folders that one cleanup examines
-# A file that a crash may have orphaned is deleted only after this time. By then any valid file has its database row,
+SWEPT_AT_ONCE = 60  # expired jobs that `sweep` claims at a time; other dispatchers skip the claimed jobs
+FOLDERS_AT_ONCE = 10_000  # video folders that one cleanup scans
+# A file without a database row may be left from a crash, or its row may still be coming. So the cleanup deletes such
+# a file only if it dates from before the previous cleanup, or from this long ago. By then any valid file has its row,
 # and no stage still writes for a deleted job.
 LEFTOVER_SECONDS = 3600.0
 
@@ -30,8 +36,9 @@ class Eraser:
     def __init__(self, storage: Storage) -> None:
         self._storage = storage
         self._index = ResultIndex(storage.database)
-        self._cleared_at = -math.inf
-        self._last_video = f"video_{secrets.token_hex(16)}"  # each dispatcher starts its scan at a random id
+        self._cleared_at = -math.inf  # when the last cleanup ended, on the database's clock
+        # The cleanup's scan of video folders continues after this id. Each dispatcher starts at a random id.
+        self._last_video = f"video_{secrets.token_hex(16)}"
 
     def erase(self, ids: Sequence[str]) -> bool:
         """Delete the ended jobs among `ids`, with their files. Return False if any of `ids` is still queued or running.
@@ -39,7 +46,7 @@ class Eraser:
         The jobs' rows are deleted last, so that a deletion which fails halfway can be repeated.
         """
         storage = self._storage
-        with suppress(StorageFullError):  # deleting the files below frees space
+        with suppress(StorageFullError):  # on a full disk, go on: deleting the files below frees space
             storage.jobs.expire(ids)
         # Check this only after expiring the jobs: until a job has expired, an operator can still retry it.
         live = storage.jobs.live_among(ids)

@@ -1,6 +1,7 @@
-"""Find files in the artifact store that are named like ours but unknown to the database, as after restoring an older backup.
+"""Find files in the artifact store that are named like the server's files, but are unknown to the database.
 
-The server never deletes these files, since it cannot prove that it wrote them. An operator can have them deleted.
+Such files appear, for example, after an older backup of the database was restored. The server never deletes them
+on its own, since it cannot prove that it wrote them. An operator can have them deleted.
 """
 
 from collections.abc import Sequence
@@ -14,7 +15,7 @@ from deployments.storage.stores import Storage
 
 @dataclass(frozen=True)
 class UnknownFiles:
-    """Lists the ids of unknown `videos`, and the keys of unknown uploaded `files` and cached `results`."""
+    """Lists what the database does not know: `videos` by job id, and uploaded `files` and cached `results` by store key."""
 
     videos: set[str]
     files: set[str]
@@ -22,12 +23,16 @@ class UnknownFiles:
 
 
 def find_unknown(storage: Storage) -> UnknownFiles:
-    """Scan the store for unknown files. Skip those that a running server is about to add or remove (`jobs/leftovers.py`)."""
+    """Scan the store for unknown files.
+
+    A running server notes a location in the table `leftovers` before it adds or removes a file there (`jobs/leftovers.py`).
+    Files at such noted locations are skipped.
+    """
     artifacts = storage.artifacts
     index = ResultIndex(storage.database)
     find_noted = storage.leftovers.find
 
-    # Each of these functions returns the unknown ones among its candidates. A "noted" location is listed in `leftovers`.
+    # Each of these three functions takes some candidates, and returns the candidates that are unknown and not noted.
     def choose_videos(ids: Sequence[str]) -> set[str]:
         noted = find_noted([*map(job_folder, ids), *map(upload_folder, ids)])
         return {job for job in storage.jobs.missing_among(ids) if noted.isdisjoint((job_folder(job), upload_folder(job)))}
@@ -37,8 +42,10 @@ def find_unknown(storage: Storage) -> UnknownFiles:
         return set(map(batch_file_key, storage.files.missing_among(ids)))
 
     def choose_results(keys: Sequence[str]) -> set[str]:
+        # A result is noted under its `step_key`, which is built from the scope and the identity in the file's key.
         noted = find_noted([step_key(*Key.of_file(key)) for key in keys])
-        unknown = index.find_orphans(keys) - index.find_orphans_of_ended_jobs(keys)  # neither indexed nor owned by any job
+        # An orphan is not in the result index, and no live job or draft owns it. If an ended job owns it, it is still known.
+        unknown = index.find_orphans(keys) - index.find_orphans_of_ended_jobs(keys)
         return {key for key in unknown if step_key(*Key.of_file(key)) not in noted}
 
     return UnknownFiles(
@@ -49,7 +56,7 @@ def find_unknown(storage: Storage) -> UnknownFiles:
 
 
 def delete_unknown(storage: Storage, found: UnknownFiles) -> None:
-    """Delete what was found, and is still unknown."""
+    """Delete the files in `found` that a second scan shows to be still unknown."""
     now = find_unknown(storage)
     storage.artifacts.delete_under(*map(job_folder, found.videos & now.videos))
     storage.artifacts.delete(*(found.files & now.files), *(found.results & now.results))

@@ -1,4 +1,7 @@
-"""Define the inputs of the scheduling policy (`policy.py`): the waiting calls, the device, and the history of work done."""
+"""Define the inputs of the scheduling policy (`policy.py`), which chooses the call that a replica computes next.
+
+The inputs are the waiting calls, the state of the device, and the history of the work done.
+"""
 
 from collections.abc import Hashable, Mapping
 from dataclasses import dataclass, field
@@ -6,9 +9,12 @@ from typing import Protocol
 
 from deployments.scheduling.job_priority import JobClass, JobPriority
 
-JOBS_PER_ROUND = 8  # default for how many jobs of one family may use a shared GPU before a waiting family gets it
+# Families that share a GPU use it in rounds, because changing the weights is slow. By default, a family may run
+# this many jobs in its round before a waiting family gets the GPU.
+JOBS_PER_ROUND = 8
 
-Account = tuple[JobClass, str]  # a job class and a tenant; GPU time is counted separately for each such pair
+# GPU time is counted separately for each account. An account is a job class, such as interactive, and a tenant's name.
+Account = tuple[JobClass, str]
 
 
 class Waiting(Protocol):
@@ -27,12 +33,12 @@ class Waiting(Protocol):
 
     @property
     def since(self) -> float:
-        """The time of its arrival."""
+        """The time at which the call arrived."""
         ...
 
     @property
     def expected(self) -> float:
-        """The estimated seconds of work that it has left."""
+        """The estimated seconds of work that the call has left."""
         ...
 
 
@@ -48,8 +54,8 @@ class WholeJob:
 class Device:
     """The device that the calls wait for.
 
-    is_shared     it serves several stages, so a job's next call comes here too
-    unloaded      the stages that cannot compute until weights are moved
+    is_shared     whether the device serves several stages, so that a job's next call comes here too
+    unloaded      the stages that cannot compute until their weights are moved to the device
     moved_at      when weights were last moved
     move_seconds  how long that move took
     preparing     the jobs that have a call which the host is preparing

@@ -38,14 +38,14 @@ def list_models(reader: RequestReader) -> dict[str, Any]:
 
 
 def describe_sole_model(reader: RequestReader) -> ModelInfo:
-    """Return the name of the server's only model, for SGLang's benchmark.
+    """Return the name of the server's only model. SGLang's benchmark script asks a server for this name.
 
-    With several models the name is None, since the benchmark would use any name in place of its own `--model`.
+    With several models the name is None. If the script got a name, it would use that name and ignore its `--model` option.
     """
     family, *others = reader.families.values()
     if others or reader.load_errors:
         return {"model_path": None}
-    # Prefer a Hugging Face name: the benchmark looks the model's task up there.
+    # Prefer an alias that is a Hugging Face name (OWNER/MODEL), because the script looks up the model's task on Hugging Face.
     on_the_hub = (name for name in reader.names.aliases_of(family.name) if "/" in name)
     return {"model_path": next(on_the_hub, family.name)}
 
@@ -59,7 +59,7 @@ def describe_family(family: Family, reader: RequestReader) -> Model:
         "aliases": reader.names.aliases_of(family.name),
         "title": family.title,
         "licence": family.licence,
-        "demo": family.has_flat_world,
+        "demo": family.has_flat_world,  # the demo model's videos show only flat shapes
         "default_pipeline": default_pipeline(family),
         "pipelines": {
             name: {"description": request.__doc__, "fields": reader.schemas[family.name, name]}

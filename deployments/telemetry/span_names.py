@@ -1,23 +1,24 @@
 """Name all spans, attributes and events of the traces.
 
-Names follow OpenTelemetry's conventions for generative AI where those have one, and otherwise begin with `aiprod.`. A
-test compares the `gen_ai.` names with the conventions that the SDK ships. No value may contain a prompt or a tenant.
+If OpenTelemetry's conventions define a name for an attribute, that name is used. Other attributes begin with `aiprod.`.
+A test compares the `gen_ai.` names with the conventions that OpenTelemetry's SDK ships.
+No attribute's value may contain a prompt or a tenant's name.
 """
 
 SERVICE = "aiprod"  # the default `service.name`
 
 # The names of spans. A request's own span is not listed: it is named after its route or RPC.
-JOB = "generate_content {model}"  # a whole job; the conventions ask for the operation and the model
+JOB = "generate_content {model}"  # a whole job; the conventions name such a span after the operation and the model
 QUEUE = "queue"  # the job's wait for a dispatcher
 ATTEMPT = "attempt"  # one attempt at the job
-ASSIGN = "assign"  # from the claim until the job is planned and its uploads are read
+ASSIGN = "assign"  # from the dispatcher's claim until the job is planned and its uploads are read
 STEP = "step {step}"  # one step of the plan; the next seven spans are nested in it
 QUEUED = "queued"  # the step's wait for its stage
 FETCH = "fetch"  # fetching the step's inputs
-PREPARE = "prepare"  # host work before the device's
+PREPARE = "prepare"  # the work on the host before RUN
 RUN = "run"  # the work on the device
-BATCH = "steps {first}-{last}"  # a range of denoising steps within RUN
-FINISH = "finish"  # host work after the device's, such as encoding
+BATCH = "steps {first}-{last}"  # a range of sampler steps within RUN
+FINISH = "finish"  # the work on the host after RUN, such as encoding the mp4
 PUBLISH = "publish"  # storing the finished video in the artifact store
 WEBHOOK = "webhook"  # one try at delivering a webhook
 

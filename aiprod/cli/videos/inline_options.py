@@ -27,7 +27,8 @@ SHORT_OPTIONS = {
     "n": "negative_prompt",
     "i": "input_reference",
 }
-AMBIGUOUS_LETTERS = {"s", "w"}  # ambiguous letters: in Midjourney they mean `stylize` and `weird`
+# In Midjourney, `--s` and `--w` mean `stylize` and `weird`. So they are accepted only beside another of the SHORT_OPTIONS.
+AMBIGUOUS_LETTERS = {"s", "w"}
 NUMBER = re.compile(r"\d+(\.\d+)?")
 ANY_TEXT = re.compile(r".*", re.DOTALL)
 # The fields that an inline option may set, each with the pattern of its value.
@@ -40,10 +41,11 @@ VALUE_PATTERNS = {
 }
 # Matches `--name`, and its value if that is in quotes. Dashes inside the quotes do not start another option.
 OPTION = re.compile(r"""(?<![^\s,;])--(?P<name>[A-Za-z][\w-]*+)(?<!-)(?:[\s=]+(?P<quoted>"[^"]*"|'[^']*')(?!\S)|(?![^\s=]))""")
-# Two patterns for the text after a `--word` that is punctuation in a sentence, and not an option.
+# Two hyphens can also be a dash in a sentence. A `--word` is taken as prose if the text after it matches ASIDE or TWO_WORDS.
 ASIDE = re.compile(r"[^-\d]{0,200}[^\W\d]--(?!\w)")  # words up to closing dashes, as in "the sea --calm and blue-- at dawn"
 TWO_WORDS = re.compile(r"\s+[^\W\d_]+,?\s+[^\W\d_]")  # two more words, where an option would have one value
-MULTI_WORD_OPTIONS = {"n", "i", "no", "neg", "style", *FIELDS}  # options whose values may be several words
+# TWO_WORDS is not applied to these options, since their values may be several words. FIELDS has the names of request fields.
+MULTI_WORD_OPTIONS = {"n", "i", "no", "neg", "style", *FIELDS}
 LORA = re.compile(r"<lora:([^:<>]+)(?::(-?\d*\.?\d+))?>", re.IGNORECASE)  # <lora:NAME> or <lora:NAME:SCALE>
 IMAGE_MARK = "@@"  # separates a prompt from its first frame: "a cat@@cat.png"
 # Text that looks like a setting, and is still in the prompt after the accepted settings were removed. Such a prompt is refused.

@@ -1,7 +1,7 @@
-"""Save a fine-tuning run's result: a LoRA in one file that AIPROD, diffusers and ComfyUI load, or all weights.
+"""Save the result of a fine-tuning run, which is either a LoRA or all weights of the denoiser.
 
-A LoRA is read back and checked before it gets its final name. One that is not finite, is zero or changes nothing is never
-written.
+A LoRA is saved as one file that AIPROD, diffusers and ComfyUI can load. The file is read back and checked before it
+gets its final name. So no file is left if the LoRA is not finite, is zero or changes nothing.
 """
 
 import shutil
@@ -32,9 +32,11 @@ Predict = Callable[[], Tensor]
 
 
 def export_lora(adapters: Adapters, file: Path, *, expert: Expert[Family], reference: Reference | None, predict: Predict) -> None:
-    """Write the adapters as a LoRA file, and check it. `predict` computes an output of the network, which the LoRA must change.
+    """Write the trained adapters as a LoRA file, and check the file.
 
-    `expert` is the denoiser that was trained; some models have two. `reference` is set for an in-context LoRA.
+    `expert` is the denoiser that was trained; some models, such as Wan 2.2 A14B, have two denoisers.
+    `reference` describes the video that conditions an in-context LoRA. It is None for other LoRAs.
+    `predict` computes an output of the network. The check requires that the LoRA changes this output.
 
     Raises NumericalError if the LoRA is not finite or has no effect, and CheckpointError if the file differs from
     what was trained.
@@ -42,11 +44,12 @@ def export_lora(adapters: Adapters, file: Path, *, expert: Expert[Family], refer
     lora = adapters.as_lora(file.stem)
     family = expert.family
     _check_factors(lora)
+    # The file may use other names for the layers than the network does.
     renamed = {hooks_of(family).file_name(layer): pair for layer, pair in lora.factors.items()}
-    with replacing(file) as partial:
-        save_lora(Lora(lora.name, renamed), partial, metadata=_metadata(expert, reference), prefix=PREFIX)
-        _check_file(partial, lora, family=family)
-        effect = _measure_effect(family.load_lora(partial), adapters, predict)
+    with replacing(file) as temporary:  # renamed to `file` if the block succeeds
+        save_lora(Lora(lora.name, renamed), temporary, metadata=_metadata(expert, reference), prefix=PREFIX)
+        _check_file(temporary, lora, family=family)
+        effect = _measure_effect(family.load_lora(temporary), adapters, predict)
         if effect < MIN_EFFECT:
             raise NumericalError(
                 f"the LoRA changes nothing that could be seen (by {effect:.1e}); raise learning_rate or steps", field="learning_rate"
@@ -62,9 +65,9 @@ def export_weights(network: Any, folder: Path, *, family: Family) -> Family:
     weights = {name: gather_full_tensor(weight) for name, weight in network.state_dict().items()}
     if non_finite := next((name for name, weight in weights.items() if not weight.isfinite().all()), None):
         raise NumericalError(f"the weights of {non_finite} are not finite; lower learning_rate, and begin anew", field="learning_rate")
-    if not is_rank_zero():
+    if not is_rank_zero():  # all ranks take part in gathering, but only rank 0 writes
         return family
-    # Weights in the folder mean that the run has ended, so they must appear there complete.
+    # Weights in `folder` signal that the run has ended. So they are written elsewhere first, and moved when complete.
     staged = folder / ".weights.partial"
     shutil.rmtree(staged, ignore_errors=True)
     staged.mkdir(parents=True)

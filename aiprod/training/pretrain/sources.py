@@ -1,6 +1,7 @@
-"""Provide batches from the user's footage for pretraining: cached latents for the backbones, and pairs for the upsampler.
+"""Provide the batches for pretraining on the user's footage.
 
-A span is a piece of a clip that is one training example.
+The backbones (the denoising networks) train on cached latents. The upsampler trains on pairs: the latents of the same
+pixels at half and at full resolution. A span is a piece of a clip that is one training example.
 """
 
 import random
@@ -34,10 +35,11 @@ class Stores:
 
 @dataclass(frozen=True)
 class SpanBatch:
-    """Implements `Clips` for spans of one length, by reading their cached latents.
+    """A batch of spans of one length, read from the caches. `Clips` in `objectives/sources.py` documents the methods.
 
-    `view` is the cached version that is trained on: `HALF` or `FULL` resolution, or a camera LoRA's name for the
-    spans with that simulated move. `dropout` is the caption dropout.
+    A span is cached in several versions, and `view` names the version to train on. `HALF` and `FULL` are the two
+    resolutions. A camera LoRA's name selects the version in which that LoRA's camera move is simulated.
+    `dropout` is the probability that a caption is replaced by an empty one.
     """
 
     stores: Stores
@@ -48,8 +50,8 @@ class SpanBatch:
     @property
     def video(self) -> VideoShape:
         video = self.spans[0].video
-        scale = 1 if self.view == FULL else 2
-        return replace(video, height=video.height // scale, width=video.width // scale)
+        divisor = 1 if self.view == FULL else 2  # all other views have half the resolution
+        return replace(video, height=video.height // divisor, width=video.width // divisor)
 
     @cached_property
     def latents(self) -> Float[Tensor, "B C T H W"]:

@@ -18,9 +18,10 @@ from aiprod_components.models.tensor_file import TensorFile
 
 
 def load_transformer(family: LTX2Family, name: str, *, lora: str | None, device: torch.device) -> tuple[nn.Module, bool]:
-    """Return the transformer in RAM, and whether `lora` was fused into it. The fusion is computed on `device`.
+    """Load the transformer from the subfolder `name` into RAM. Return it, and whether the LoRA named `lora` was fused into it.
 
-    A LoRA is not fused if the weights stay quantized, or if it has more than plain up and down factors.
+    The fusion is computed on `device`. A LoRA is not fused if the weights stay quantized. Neither is it fused if any
+    of its layers has other tensors than the two low-rank matrices, `down` and `up`.
     """
     check_device(family.options, device)
     fusion = None
@@ -31,16 +32,16 @@ def load_transformer(family: LTX2Family, name: str, *, lora: str | None, device:
 
 
 def _open_fusion(family: LTX2Family, name: str, device: torch.device) -> Fusion | None:
-    """Open a LoRA for fusing, or return None if it has more than up and down factors.
+    """Open the LoRA `name` for fusing. Return None unless each of its layers has exactly the matrices `down` and `up`.
 
-    The LoRA is read layer by layer, because the distilled LoRA has 8 GB.
+    The LoRA is read layer by layer, because LTX-2's distilled LoRA has 8 GB.
     """
     file = family.lora(name)
     path = file.fetch()
     with lora_errors(file):
         tensors = TensorFile(path)
-        layout = family.read_lora(path)
-        alphas = read_alphas(tensors)
+        layout = family.read_lora(path)  # which tensors of the file belong to which layer
+        alphas = read_alphas(tensors)  # the numbers that scale each layer's update
     if any(set(layer.keys) != {"down", "up"} for layer in layout.layers.values()):
         return None
 
@@ -49,9 +50,10 @@ def _open_fusion(family: LTX2Family, name: str, device: torch.device) -> Fusion 
         with lora_errors(file):
             return build_lora(one_layer, tensors.read, alphas, path).factors[layer]
 
-    # The cache key of the fused weights needs the LoRA's identity: its pinned name on the hub, or else its digest.
-    content = family.hub_names.get(file.path) or digest_of_file(path)
-    # The key also gets the alphas that are not tensors of the file. They may come from a config beside the LoRA,
-    # which the digest does not cover.
-    configured = replace(alphas, own={})
-    return Fusion(layout.layers.keys(), read, device, lora=f"{content} {configured}")
+    # Fused weights are cached, so the cache key must identify the LoRA. The key has two parts.
+    # The first is the LoRA's pinned name on the hub, or else the file's digest.
+    file_id = family.hub_names.get(file.path) or digest_of_file(path)
+    # The second is the alphas from the LoRA's config, which may be a separate file that the digest does not cover.
+    # `own` has the alphas that are tensors in the LoRA's file, so the first part covers them already.
+    config_alphas = replace(alphas, own={})
+    return Fusion(layout.layers.keys(), read, device, lora=f"{file_id} {config_alphas}")

@@ -1,4 +1,4 @@
-"""Take one sampler step of a modular pipeline, by calling its `loop_step` with this rank's transformer."""
+"""Take one sampler step of a diffusers modular pipeline, by calling the method `loop_step` of its denoising loop."""
 
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
@@ -23,7 +23,8 @@ from aiprod_components.kernels.fused import plain_forms
 from aiprod_components.stages.block_cache import BlockResiduals, BlockRunner
 from aiprod_components.stages.stage_loras import StageLoras
 
-ONLY_PASS: Pass = "conditional"  # these models have no guidance, so a step has only this pass
+# With guidance, a sampler step has several forward passes. The modular models have no guidance, so they have only this pass.
+ONLY_PASS: Pass = "conditional"
 
 
 @dataclass(frozen=True)
@@ -40,16 +41,25 @@ class LoopPosition:
 
 @dataclass(frozen=True)
 class LoopState:
-    """A request between two steps. The fields from `loop` to `total` follow from its call, and never change.
+    """Holds a request's state between two sampler steps.
 
-    - `loop`, `after_loop`: the pipeline's denoising loop, and the pipeline steps that follow it.
-    - `fixed`: the pipeline's values that no step changes.
+    These fields follow from `call`, and are the same at every step:
+
+    - `loop`, `after_loop`: the pipeline's denoising loop, and the parts of the pipeline that run after the loop.
+    - `fixed`: the pipeline's values that no step changes, by name.
     - `groups`: diffusers' `kwargs_mapping`, which groups the names of values that are passed together.
+    - `schedulers`: the pipeline's schedulers as they are before the first step, by name.
     - `total`: the number of sampler steps.
-    - `predicted_clean`: the clean latents that the last step predicted.
-    - `computed`: the result of the last full pass, cached if the option `cache` is on or the next pass is skipped.
-    - `added_at`: the `LoopPosition` before that pass. A checkpoint stores it, so that the pass can be recomputed.
     - `rows`: the forward passes per step, which is always 1.
+
+    These fields change:
+
+    - `point`: how far the loop has got.
+    - `predicted_clean`: the clean latents that the last step predicted.
+    - `computed`: what the transformer's blocks added to the tokens in the last pass that was not skipped. Step skipping
+      reuses it. It is kept only if the option `cache` is on, or if the next pass is skipped.
+    - `added_at`: the position before the pass that gave `computed`. A checkpoint stores this position, so that
+      `computed` can be computed again.
     """
 
     call: Sample

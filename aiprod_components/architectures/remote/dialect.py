@@ -1,4 +1,7 @@
-"""Build the fields of the request that a remote server gets. The option `dialect` can add, rename or omit fields."""
+"""Build the fields of the request that the `remote` architecture forwards to another video server, such as vLLM-Omni.
+
+Servers and models expect different fields. So a family's option `dialect` can add, rename or omit fields.
+"""
 
 import base64
 import json
@@ -19,7 +22,7 @@ GetValue = Callable[[RequestVideo], JsonValue]  # gets one field's value from a 
 Form = dict[str, tuple[None, str] | tuple[str, bytes, str]]
 
 IMAGE_FIELD = "input_reference"  # the standard field for the first frame's image
-# The aspect ratios that servers know by name. The nearest is sent: for 1344x768, which is 7:4, that is 16:9.
+# The aspect ratios that servers know by name. The nearest ratio is sent: 1344x768 is exactly 7:4, and is sent as 16:9.
 RATIOS = ((21, 9), (16, 9), (4, 3), (1, 1), (3, 4), (9, 16))
 
 STANDARD_VALUES: Mapping[str, GetValue] = {  # how to get each standard field from a call
@@ -32,7 +35,8 @@ STANDARD_VALUES: Mapping[str, GetValue] = {  # how to get each standard field fr
     "num_inference_steps": lambda call: call.num_inference_steps,
     "guidance_scale": lambda call: call.guidance_scale,
 }
-DERIVED_VALUES: Mapping[str, GetValue] = {  # further values that a dialect can use as `$NAME`
+# Values that are not sent by default. A dialect can send one in an added field, by writing `$width`, for example.
+DERIVED_VALUES: Mapping[str, GetValue] = {
     "width": lambda call: call.video.width,
     "height": lambda call: call.video.height,
     "short_edge": lambda call: min(call.video.width, call.video.height),
@@ -44,7 +48,7 @@ VARIABLES = (*FIELDS, *DERIVED_VALUES)  # all names that a dialect can use as `$
 
 
 def check_dialect(dialect: Dialect, engine: Engine) -> None:
-    """Raise ConfigError for unknown names, and for rules that contradict each other or the engine."""
+    """Raise ConfigError if the dialect has unknown names, contradicts itself, or does not suit the kind of server (`engine`)."""
     if dialect.body == "json" and engine.needs_form:
         raise ConfigError(f"dialect.body is 'json', and {engine.title} reads only forms; leave it out")
     for key, fields in (("omit", dialect.omit), ("rename", dialect.rename)):

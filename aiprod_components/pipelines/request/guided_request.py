@@ -1,4 +1,4 @@
-"""Define the request fields for pipelines whose stage 1 uses guidance and a number of steps that the client chooses."""
+"""Define the request fields of guided pipelines, in which the client chooses the guidance and the steps of stage 1."""
 
 from collections.abc import Callable, Collection
 from dataclasses import replace
@@ -16,7 +16,8 @@ from aiprod_components.pipelines.request.mixins import Chunked, Prompted
 from aiprod_components.pipelines.request.video_request import check_interval, check_steps, check_text, warn_of_untrained_levels
 from aiprod_components.values import VideoShape
 
-ROUNDS_TO_ONE = 1 - 2**-25  # the lowest noise level that rounds to 1 in float32, in which samplers compute
+# Samplers compute in float32. There, this noise level and all higher ones round to 1, which is pure noise.
+ROUNDS_TO_ONE = 1 - 2**-25
 
 
 class GuidedRequest(Prompted, frozen=True):
@@ -26,7 +27,11 @@ class GuidedRequest(Prompted, frozen=True):
     num_inference_steps: int = Field(ge=1, description="Denoising steps of stage 1.")
     guidance_scale: float = Field(ge=1, le=30, allow_inf_nan=False, description="How closely to follow the prompt; 1 turns guidance off.")
     guidance_rescale: float = Field(
-        default=0.0, ge=0, le=1, allow_inf_nan=False, description="How far to reduce the contrast that guidance adds; 1 removes it."
+        default=0.0,
+        ge=0,
+        le=1,
+        allow_inf_nan=False,
+        description="How much of the contrast that guidance adds is removed: 0 is none, 1 is all.",
     )
     guidance_interval: tuple[float, float] = Field(
         default=(0.0, 1.0), description="Noise levels (lowest, highest) between which guidance applies."
@@ -40,9 +45,14 @@ class GuidedRequest(Prompted, frozen=True):
     )
 
     def drop_unused_defaults(self, given: Collection[str]) -> Self:
-        """Drop the model's default guidance settings where guidance is off, unless the client has `given` those fields."""
-        skip = self.skip_guidance if self.skip_guidance is not None and self.skip_guidance.scale else None
-        fields: dict[str, Any] = {"skip_guidance": skip}
+        """Return a copy without the model's default guidance settings that have no effect in this request.
+
+        An example is a default negative prompt while guidance is off. `given` names the fields that the client has set.
+        A negative prompt or a `guidance_rescale` from the client is kept.
+        """
+        # Skip guidance with a scale of 0 is off.
+        skip_guidance = self.skip_guidance if self.skip_guidance is not None and self.skip_guidance.scale else None
+        fields: dict[str, Any] = {"skip_guidance": skip_guidance}
         if self.effective_negative_prompt is None and "negative_prompt" not in given:
             fields["negative_prompt"] = ""
         if self.guidance.is_none and "guidance_rescale" not in given:

@@ -13,8 +13,10 @@ from deployments.service.upload_budget import IDLE_TIMEOUT_SECONDS, ChargeBytes
 async def receive_media(pieces: AsyncIterator[UploadMediaRequest], file: IO[bytes], charge: ChargeBytes) -> UploadMediaRequest:
     """Write the streamed pieces into `file`, and return the first piece, which states the file's size and other properties.
 
-    `charge` is called with that size, to charge the upload budget. Raises InvalidRequestError if the size is out of range
-    or differs from the bytes received. Only this comparison detects a broken stream, which Serve ends without an error.
+    `charge` is called with that size, and counts it against the limit on the uploads that this process holds at a time.
+
+    Raises InvalidRequestError if the size is out of range, or differs from the number of bytes received.
+    Serve ends a broken stream without an error, so comparing the two numbers is the only way to detect the break.
     """
     first = await _next_piece(pieces) or UploadMediaRequest()
     if not 1 <= first.size <= MAX_BYTES:

@@ -17,18 +17,21 @@ RANGE = re.compile(r"bytes=(\d{0,18})-(\d{0,18})", re.ASCII | re.IGNORECASE)
 class ContentResponse(StreamingResponse):
     """Sends a file's bytes from `start` up to `end` (excluded).
 
-    For a large range, it sends only the file's key and range, and the front (our layer in Serve's proxy) sends the bytes.
+    The ingress does not send a large range itself. It only tells the front (our code in Serve's proxy) the file's key in
+    the artifact store and the range. The front then reads the bytes from the store, and sends them to the client.
     """
 
     def __init__(self, content: Content, headers: Mapping[str, str], *, start: int = 0, end: int, status: int = 200) -> None:
         super().__init__(content.read(start, end), status, headers, media_type=content.media_type)
-        self._file = content.large_range(start, end)  # None if the range is small
+        self._file = content.large_range(start, end)  # what the front should send, or None if the ingress sends the bytes
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        if self._file is None or VIA_FRONT_KEY not in scope:  # the front sets this key in the requests that pass through it
+        # The front adds VIA_FRONT_KEY to the ASGI scope of each request that passes through it.
+        if self._file is None or VIA_FRONT_KEY not in scope:
             await super().__call__(scope, receive, send)
             return
         await send({"type": "http.response.start", "status": self.status_code, "headers": self.raw_headers})
+        # The front replaces this empty body with the file's bytes.
         await send({"type": "http.response.body", "body": b"", "more_body": True, FILE_RANGE_KEY: self._file})
         await send({"type": "http.response.body", "body": b"", "more_body": False})
 

@@ -1,6 +1,7 @@
-"""Declare a route with its required scope, responses and body, and add it to the application.
+"""Declare HTTP routes, and add them to the FastAPI application.
 
-Before a route's function runs, its caller is authorized and its query is checked.
+A route states the scope (the permission) that an API key needs, and the responses and body for the OpenAPI document.
+Before a route's handler runs, the caller is authorized and the query string is checked.
 """
 
 from collections.abc import Awaitable, Callable, Collection, Mapping
@@ -19,7 +20,7 @@ from deployments.service.auth import OPERATOR, READ, Caller
 from deployments.service.documents.operator import BulkFields
 from deployments.service.idempotency import MAX_IDEMPOTENCY_KEY_LENGTH
 
-# Reads under these paths count as polls, which have their own rate limit, `read_rate`.
+# Reads under these paths count as polls. Polls have their own rate limit, the setting `read_rate`.
 POLLED_PATHS = ("/v1/videos", "/v1/images", "/v1/batches", "/v1/files", "/v1/openrouter")
 
 
@@ -42,9 +43,9 @@ class Route:
 
     @property
     def body_filters(self) -> Collection[str]:
-        """Return the names of the filters in the route's body. Only an operator's actions, such as cancelling jobs, have any.
+        """Return the names of the body's fields if the route is an operator's action, such as cancelling the jobs that match filters.
 
-        Such a filter is refused in the query string: if it were ignored there, the action would hit more jobs than intended.
+        These names are refused in the query string. If they were ignored there, the action would hit more jobs than intended.
         """
         is_operator_action = self.scope == OPERATOR and self.method != "GET"
         return BulkFields.model_fields if is_operator_action else ()

@@ -35,10 +35,12 @@ T = TypeVar("T")
 
 CONNECTION_SECONDS = 30.0  # max wait for a free connection in this process's pool
 LOG_SECONDS = 60.0  # min interval between log messages about database errors
+# Two error messages for clients.
 FULL = f"the disk of the server's job database is full; {FULL_DISK_ADVICE}"
 UNREACHABLE = "the job database cannot be reached or is too busy; try again in a few seconds"
-# The deadline, on the monotonic clock, after which the current call must not commit. Its caller has been told "database
-# unavailable" by then, and relies on nothing having been written.
+# A deadline on the monotonic clock, after which a transaction must not commit. `threads.py` sets it for each function
+# that it runs in a database thread. Soon after the deadline, the waiting caller gets the error "database unavailable",
+# and then assumes that nothing was written.
 COMMIT_DEADLINE = ContextVar("commit_by", default=math.inf)
 IDENTITY = select(database_identity.c.name)  # the id that pairs this database with its artifact store
 _migrating = threading.Lock()  # one migration at a time: Alembic keeps its state in a global variable
@@ -47,7 +49,8 @@ _migrating = threading.Lock()  # one migration at a time: Alembic keeps its stat
 class Database:
     """Runs transactions on one database.
 
-    `space`, `backups` and `writer_queue` are None for PostgreSQL, whose server manages its own disk and writers.
+    Three helpers exist only for SQLite: `space` manages the disk space, `backups` manages the backups, and `writer_queue`
+    lets one thread write at a time. They are None for PostgreSQL, whose server manages its own disk and writers.
     """
 
     def __init__(self, engine: Engine) -> None:
@@ -55,12 +58,13 @@ class Database:
         self.name = show_url(engine.url)
         self.identity: str | None = None  # the database's id when the server started
         self.is_outdated = False  # if set, the tables still need a migration, and writes are refused
-        # Two views of the engine for writing: one whose commits wait for the disk (durable), and one whose commits need not.
+        # The engine with the options for writing. The commits of `_writers[True]` are durable: they wait for the disk.
         self._writers = {durable: engine.execution_options(writes=True, durable=durable) for durable in (True, False)}
         self._open = threading.local()  # the write transaction that each thread has open
-        self.notifies: bool = engine.get_execution_options().get("notifies", False)  # whether LISTEN works
+        # Whether PostgreSQL's LISTEN works. It does not with SQLite, or behind a connection pooler.
+        self.notifies: bool = engine.get_execution_options().get("notifies", False)
         self._connections = threading.Semaphore(engine.get_execution_options().get("connections", CONNECTIONS))
-        self._logged_at = -math.inf
+        self._logged_at = -math.inf  # when a database error was last logged
         self.space = SqliteSpace(Path(str(engine.url.database))) if engine.name == "sqlite" else None
         self.backups = SqliteBackups(Path(str(engine.url.database))) if engine.name == "sqlite" else None
         self.writer_queue = WriterQueue() if engine.name == "sqlite" else None

@@ -1,8 +1,9 @@
 """Decide which stages' weights stay in GPU memory, and offload the others to RAM when a call needs the space.
 
 Before a call, as much memory is freed as the call is expected to need (`working_memory.py`). Unused LoRAs are
-dropped first. Then the weights that will be needed last (`eviction.py`) are offloaded, in groups
-(`weight_groups.py`). Weights that the computing stage uses always stay, even if other stages share them.
+dropped first. Then weights are offloaded, beginning with the stage whose next call is furthest away (`eviction.py`).
+Weights move in groups: a group has the weights that the same stages use (`weight_groups.py`).
+Weights that the computing stage uses always stay, even if other stages share them.
 """
 
 import gc
@@ -29,7 +30,8 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-UNKNOWN_NEED_FRACTION = 0.1  # fraction of GPU memory to free for work whose need is unknown; MIN_BUDGET_BYTES bytes at most
+# If it is unknown how much GPU memory some work needs, this fraction of the GPU's memory is freed, up to MIN_BUDGET_BYTES.
+UNKNOWN_NEED_FRACTION = 0.1
 OFFLOAD_RAM_FRACTION = 0.8  # fraction of the process's RAM for offloaded weights; LoRAs, uploads and frames need the rest
 
 T = TypeVar("T")
@@ -45,16 +47,18 @@ class _OffloadedGroup:
 
 
 class GPU:
-    """Manages a device's memory for the stages on it. Use it in the compute thread. A `stage_id` is a stage's name, FAMILY.STAGE.
+    """Manages a device's memory for the stages on it. Use this class only in the replica's compute thread.
+
+    A `stage_id` names a stage as FAMILY.STAGE.
 
     `has_neighbours` means that other processes use the device too.
     `ram_fraction` is the fraction of the machine's RAM that this process may plan for.
     `memory` is torch's module for the device, such as `torch.cuda`. It is None for a CPU or Apple's GPU, where
     nothing is measured or offloaded.
-    `swaps` counts how often weights were reloaded for a different model than the time before.
+    `swaps` counts how often the GPU has changed from one family's weights to another family's.
     `moved_at` is when weights were last moved, and `moving_seconds` is the total time of all moves.
-    `clock` times work. On a GPU it is the wall time until `synchronize` returns. On a CPU it is the CPU time of all threads, which
-    excludes the time that other processes have the cores.
+    `clock` is the function with which work is timed. On a GPU it gives the wall time, to be read after `synchronize`.
+    On a CPU it gives the CPU time of all threads, which does not advance while other processes occupy the cores.
     """
 
     def __init__(self, device: torch.device, *, has_neighbours: bool = False, ram_fraction: float = 1.0) -> None:
@@ -64,12 +68,12 @@ class GPU:
         self.clock: Callable[[], float] = time.process_time if self.is_cpu else time.perf_counter
         self._module: Any = torch.get_device_module(device)
         self.memory: Any = self._module if hasattr(self._module, "mem_get_info") else None
-        self.order = EvictionOrder()
-        self.copies = HostCopies(OFFLOAD_RAM_FRACTION * ram_fraction * total_bytes())
+        self.order = EvictionOrder()  # predicts which stages compute next
+        self.copies = HostCopies(OFFLOAD_RAM_FRACTION * ram_fraction * total_bytes())  # the copies of weights in RAM
         self._stages: dict[str, Callable[[], Any]] = {}  # by `stage_id`: a function that returns the stage object
         self._networks = SharedNetworks()  # lets stages share identical networks
         self._loading = ""  # the FAMILY.STAGE that is being loaded
-        self._loaded_networks: list[object] = []  # the networks that this stage has loaded so far
+        self._loaded_networks: list[object] = []  # the networks that the stage `_loading` has loaded so far
         self._resident: set[StageSet] = set()  # the groups of weights on the device, each named by the stages that use it
         self._offloaded: list[_OffloadedGroup] = []  # the groups that are offloaded
         self._working = WorkingMemory()

@@ -1,6 +1,7 @@
-"""Run the parsing of request bodies in threads.
+"""Parse request bodies in threads, so that parsing does not block the event loop.
 
-Decoding media may take a minute, so each tenant has a limit, and bodies without media have threads of their own.
+Decoding the media in a body may take a minute. Two rules keep such a body from delaying other requests:
+bodies without media have their own threads, and one tenant cannot occupy all threads for media.
 """
 
 import asyncio
@@ -19,8 +20,8 @@ from deployments.service.parsing.uploads import MEDIA_NAMES
 
 TEXT_THREADS = 2
 MEDIA_THREADS = 3
-MEDIA_PER_TENANT = 2  # max bodies with media that one tenant has parsed at once, so that a thread is left for others
-WAITING_PER_TENANT = 128  # max bodies with media per tenant, being parsed or waiting
+MEDIA_PER_TENANT = 2  # max media threads that one tenant may use at once, so that a thread is left for other tenants
+WAITING_PER_TENANT = 128  # max bodies with media per tenant, counting both those that wait and those being parsed
 
 T = TypeVar("T")
 

@@ -1,14 +1,18 @@
-"""Recognize what a synthetic clip shows, and score that against its caption. No learned weights are used.
+"""Judge whether a clip of the demo model shows what its caption says. No learned weights are used.
 
-The judge finds the background, tracks the objects ("things"), and fits the motions and the camera move that explain
-the tracks. In the audio it finds the clicks of bounces. A clip is "clean" if it looks like the renderer's output,
-within the limits below. Other clips are refused, and all their attributes count as wrong.
+The demo model learns from synthetic clips of moving shapes, which a renderer draws. This module finds a clip's
+background, tracks the objects ("things"), and fits the motions and the camera move that explain the tracks. In the
+audio it finds the clicks of bounces. A clip is "clean" if it looks like the renderer's output, within the limits below.
+Other clips are refused: all attributes of their captions, such as shape and colour, count as wrong.
 
-Attributes that cannot be seen are not judged. Over a plain background, a moving camera looks like moving objects. The
-camera is then reported as "static", unless only a moving camera explains the objects, as when a spinning object
-drifts. Over a plain background, `score` does not judge the caption's camera move, but assumes it when it reads the objects'
-motions. Diagonal stripes move alike under "jib up" and "dolly left", and under "jib down" and "dolly right"; there
-the objects' motion decides.
+A camera move cannot always be seen:
+
+- Over a plain background, a moving camera looks like moving objects. The camera is then reported as "static", unless
+  only a moving camera explains the tracks. An example is an object that both spins and drifts.
+- For the same reason, `score` does not judge the camera over a plain background. It assumes the caption's camera move,
+  and judges the objects' motions under that assumption.
+- Diagonal stripes in the background move alike under "jib up" and "dolly left", and also under "jib down" and
+  "dolly right". The objects' motion then decides between the two moves.
 """
 
 import math
@@ -25,10 +29,14 @@ from aiprod.training.miniature.judge.tracker import BLUR_SIGMAS, SYMMETRY, Track
 from aiprod.training.miniature.world.scenes import MOTIONS, SIZES, SPEEDS
 
 # The max errors of a clean clip. Lengths are in frame heights, colours in 8-bit levels.
-MAX_COLOUR_ERROR = 36.0  # distance of an object's colour from the palette's; an even blend with the background is off by at least 47
+# The max distance of an object's colour from its colour in the renderer's palette.
+# A half-and-half blend with the background is at least 47 away, so such a blend is refused.
+MAX_COLOUR_ERROR = 36.0
 MAX_PATH_ERROR = 0.06  # RMS error of the fitted motion's positions
 MAX_SCALE_ERROR = 0.15  # RMS error in the logarithm of the size
-MAX_ANGLE_ERROR = 0.9  # RMS error of the angle times the shape's order of symmetry; random angles give 1.4
+# The RMS error of the rotation, in radians. Angles are first multiplied by the shape's order of symmetry (4 for a square),
+# since a square that is turned by 90 degrees looks the same. Random angles give 1.4.
+MAX_ANGLE_ERROR = 0.9
 MAX_BLUR = 1.1  # sigma of an object's blur, in pixels of a frame 64 pixels high
 MAX_WRONG_PIXELS = 0.15  # fraction of an object's pixels that are clearly wrong, in frames where it is unoccluded
 MAX_WRONG_PIXELS_OCCLUDED = 0.25  # the same, in frames where it is partly hidden
@@ -40,7 +48,7 @@ _PHASES = 40  # number of starting phases that are tried for periodic motions
 
 @dataclass(frozen=True)
 class ObjectReading:
-    """Describes one object of a clip. `track` has its centre (x, y) in each frame, in pixels, or nan if it was not found."""
+    """Describes one object of a clip. `track` has the object's centre (x, y) in pixels for each frame, or nan where it was not found."""
 
     shape: str
     colour: str
@@ -58,8 +66,8 @@ class ClipReading:
     background: str
     pattern: str
     camera: str
-    # How `things[0]` lies relative to `things[1]`, such as "left of"; None for a single object. "in front of" is the
-    # other way round: as in a `Scene`, the farther object comes first.
+    # The relation of two objects, or None for a single object. "left of" and "above" say where `things[0]` is.
+    # But "in front of" says that `things[1]` is in front, because the farther object comes first, as in the renderer's `Scene`.
     relation: str | None
     refused: str | None  # why the clip is not clean, or None
     # For each camera move that is consistent with the clip: the objects with the motions that they have under that move.
