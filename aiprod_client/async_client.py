@@ -1,4 +1,7 @@
-"""Define every call of the HTTP API as a coroutine, and `AsyncClient`. `client.py` wraps the same calls for the blocking `Client`."""
+"""Define `AsyncClient`, and a coroutine for every call of the HTTP API.
+
+`client.py` wraps the same coroutines for the blocking `Client`.
+"""
 
 import logging
 import time
@@ -21,22 +24,23 @@ from aiprod_client.retries import DEFAULT_RETRIES, NO_RETRIES, Deadline, Retries
 from aiprod_client.settings import VideoSettings
 from aiprod_client.video import Content, Event, GeneratedVideo, VideoEvent, VideoJob, VideoLinks, VideoPage, time_of
 
-# Ray Serve's statuses of an application.
+# Two of the statuses that the server reports for each of its Ray Serve applications.
 RUNNING = "RUNNING"
 DEPLOY_FAILED = "DEPLOY_FAILED"
-CANCEL_SECONDS = 10.0  # the timeout of a cancellation; the server responds only once the work has stopped
+CANCEL_SECONDS = 10.0  # timeout of a request to cancel a job; the server responds only once the work has stopped
 
 log = logging.getLogger("aiprod_client")
 
-OnChange = Callable[[VideoJob], object]
-Models = list[dict[str, Any]]
+OnChange = Callable[[VideoJob], object]  # a callback that gets the job whenever the job has changed
+Models = list[dict[str, Any]]  # a description of each model family that the server has
 T = TypeVar("T")
 
 
 class Calls(OperatorCalls, BatchCalls):
     """Implements the calls of the API for both clients.
 
-    Each raises AiprodClientError if the server refuses the request, and NoAnswerError if it cannot be reached or does not answer.
+    Each call raises AiprodClientError if the server refuses the request, and NoAnswerError if the server cannot be
+    reached or does not answer.
     """
 
     def __init__(self, connection: Connection) -> None:
@@ -54,7 +58,7 @@ class Calls(OperatorCalls, BatchCalls):
         metadata: Mapping[str, str] | None = None,
         deadline_seconds: float | None = None,
     ) -> VideoJob:
-        """Create a video job from a prompt. Returns at once; `wait`, `stream` or `retrieve` follow the job.
+        """Create a video job from a prompt, and return at once. To follow the job, use `wait`, `stream` or `retrieve`.
 
         Args:
           prompt: What the video shows.

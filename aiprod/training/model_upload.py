@@ -1,4 +1,4 @@
-"""List the files of a pretrained model's folder that are uploaded to the Hugging Face Hub.
+"""Choose the files to upload to the Hugging Face Hub from the folder of a model that the user has pretrained.
 
 Only the listed files are uploaded, since users may keep their captions or checkpoints in the same folder.
 """
@@ -24,19 +24,21 @@ from aiprod_components.models.tiny_decoder_file import OWN_FILE
 
 MODEL_CARD_FILE = "README.md"  # the model card; training writes it last, so it marks a finished model
 PLACEHOLDER = b"USER/NAME"  # stands for the repository's name in the model card
-# Glob patterns of the other files to upload.
+# Glob patterns of what is uploaded besides the networks and samples: the model's description, its table for step
+# skipping, its tiny decoder (OWN_FILE), its LoRAs and its tokenizer.
 OTHER_FILE_PATTERNS = (MODEL_FILE, MAGNITUDES_FILE, OWN_FILE, *LORA_FILES, *TOKENIZER_FILES)
 REQUIRED_NETWORKS = ("vae", "text_encoder", "denoiser")  # networks without which no video can be made
 OWN_TOKENIZER = "./tokenizer"  # how a config names a tokenizer that lies in the model's folder
-# JSON files from which paths are not removed, since a token such as "file" would match PATH_FIELD.
+# JSON files that are uploaded unchanged. Their keys are tokens, and a token such as "file" would be taken for a field with a path.
 VOCABULARIES = ("tokenizer.json", "vocab.json", "added_tokens.json")
-PATH_FIELD = re.compile(r"(.*_)?(path|file|dir)")  # config fields in which transformers records local paths; they are removed
+# Matches the names of the JSON fields in which transformers records local paths. Such fields are removed before the upload.
+PATH_FIELD = re.compile(r"(.*_)?(path|file|dir)")
 # The fields of a LoRA's header that serving reads. All others are removed, since trainers put captions, paths and user names there.
 LORA_FIELDS = {*SIDECAR_FIELDS, *ALPHA_FIELDS, CONFIG_KEY, REFERENCE_FACTOR, "family", "phrases", "needs", "format"}
 
 
 def model_files(folder: Path, *, repository: str) -> dict[str, Path | bytes]:
-    """Return the files to publish, by their path in the repository; each is a local file or its content.
+    """Map each path in the Hugging Face `repository` to what is published there: a local file, or bytes.
 
     Networks are given as files, so that the upload can stream them. Raises InvalidRequestError for an unfinished
     model, and CheckpointError for a damaged one.
@@ -54,13 +56,17 @@ def model_files(folder: Path, *, repository: str) -> dict[str, Path | bytes]:
     _check_tokenizer(family, folder)
     others = sorted(file for pattern in OTHER_FILE_PATTERNS for file in folder.glob(pattern))
     model_card = (folder / MODEL_CARD_FILE).read_bytes().replace(PLACEHOLDER, repository.encode())
+    # Upload only the samples that the model card links to.
     samples = [file for file in sorted(folder.glob("samples/*.mp4")) if os.fsencode(f"samples/{file.name}") in model_card]
     files = [file for file in (*_network_files(family, folder), *others, *samples) if file.is_file() and not file.name.startswith(".")]
     return {MODEL_CARD_FILE: model_card, **{file.relative_to(folder).as_posix(): _without_private(file) for file in files}}
 
 
 def _without_private(file: Path) -> Path | bytes:
-    """Return a file, or its content without what it tells of this machine and of the training data."""
+    """Return the file's content without private data, such as local paths and captions.
+
+    If there is nothing to remove, return `file` itself.
+    """
     if file.suffix == ".json" and file.name not in VOCABULARIES:
         content = json.loads(file.read_bytes())
         public = _without_paths(content)

@@ -1,12 +1,17 @@
-"""Take one sampling step, from one noise level to the next.
+"""Define the samplers, such as Euler and Heun. A sampler takes one step, from one noise level to the next.
 
-sigma     noise level: 1 is pure noise, 0 is clean ("t" or "timestep" elsewhere)
+x         the noisy latents
+sigma     the noise level: 1 is pure noise, 0 is clean ("t" or "timestep" elsewhere)
 velocity  noise - data, which the network predicts ("v-prediction" or "flow" elsewhere)
 data      the current estimate of the clean latents ("x0" or "denoised" elsewhere)
-level     the sigma of one token: sigma broadcasts against x, so tokens can have different levels
+level     the sigma of one token; sigma is a tensor that broadcasts against x, so tokens can have different levels
 
-A sampler is a generator: it yields a `Query`, and is sent the velocity there. So it knows no networks, guidance or batches. Pinned
-tokens (given frames, at level 0 throughout) stay exactly as they are. Steps may start at level 1, where log-SNR is infinite.
+A sampler is a generator. It yields a `Query` (x and sigma), and the caller sends back the velocity at that point.
+So a sampler knows nothing of networks, guidance or batches.
+
+Every sampler must handle two special cases:
+- Tokens of frames that the user gave ("pinned" tokens) are at level 0 throughout, and must stay exactly as they are.
+- A step may start at level 1, where log-SNR is infinite.
 
 In rectified flow, every sampler steps from x at sigma to x' at sigma', towards some estimate D of the data:
 x' = (sigma'/sigma) x + (1 - sigma'/sigma) D.

@@ -1,4 +1,4 @@
-"""Decode videos that this product encoded."""
+"""Decode a video that AIPROD itself has encoded, for example to measure its quality."""
 
 import io
 
@@ -12,6 +12,9 @@ from aiprod_components.media.readers.colours import as_rgb
 
 
 def decode_video(data: bytes) -> UInt8[Tensor, "T H W 3"]:
-    """Decode every frame. Never use it for uploads: these are decoded in the sandbox (`footage.py`)."""
+    """Decode every frame to RGB, in this process.
+
+    Never use this for uploads. They are not trusted, so `footage.py` decodes them in a sandbox.
+    """
     with av.open(io.BytesIO(data), "r") as container:
         return torch.from_numpy(np.stack([as_rgb(frame).to_ndarray() for frame in container.decode(video=0)]))

@@ -7,11 +7,14 @@ from aiprod_components.errors import ConfigError, UnauthenticatedError
 from deployments.addresses import is_loopback
 from deployments.api.leaving import is_behind_haproxy
 
-FORWARDED_FOR = re.compile(r'for=("[^"]*"|[^;,\s]*)', re.IGNORECASE)  # RFC 7239
+FORWARDED_FOR = re.compile(r'for=("[^"]*"|[^;,\s]*)', re.IGNORECASE)  # finds the clients in a Forwarded header (RFC 7239)
 
 
 def _remote_clients(headers: Iterable[tuple[str, str]]) -> list[str]:
-    """Return the remote clients that a proxy's forwarding headers name. A client that the proxy does not identify counts as remote."""
+    """Return the remote clients that a proxy's forwarding headers name.
+
+    Every name other than a loopback address counts as remote, even `for=unknown`.
+    """
     named: list[str] = []
     for name, value in headers:
         if name.lower() in ("x-forwarded-for", "x-real-ip"):
@@ -23,13 +26,17 @@ def _remote_clients(headers: Iterable[tuple[str, str]]) -> list[str]:
 
 
 def _without_port(client: str) -> str:
-    if client.startswith("["):  # IPv6
+    if client.startswith("["):  # an IPv6 address, as in [::1]:8000
         return client[1:].partition("]")[0]
+    # Several colons mean an IPv6 address without a port.
     return client.partition(":")[0] if client.count(":") == 1 else client
 
 
 def check_local(*, is_local: bool, headers: Iterable[tuple[str, str]]) -> None:
-    """Raise UnauthenticatedError for a client on another machine, even if a local reverse proxy forwards its request."""
+    """Raise UnauthenticatedError for a client on another machine, even if a local reverse proxy forwards its request.
+
+    `is_local` says that the connection itself comes from this machine.
+    """
     if not is_local:
         raise UnauthenticatedError("without API keys this server answers only clients on its own machine; start it with keys: true")
     if remote := _remote_clients(headers):

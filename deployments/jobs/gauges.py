@@ -24,7 +24,7 @@ from deployments.jobs.tables import (
     queued_at,
 )
 
-# The two states of an undelivered webhook.
+# The two states of an undelivered webhook: another attempt is scheduled, or no more attempts will be made.
 WAITING = "waiting"
 GIVEN_UP = "given_up"
 
@@ -46,7 +46,7 @@ def zero_job_counts() -> ModelJobs:
 
 @dataclass(frozen=True)
 class QueueSnapshot:
-    """Holds the job counts of each model family, including batch jobs, and whether the queue is paused."""
+    """Holds the job counts of each model family, and whether the queue is paused. The counts include the jobs of batches."""
 
     jobs: dict[str, ModelJobs]
     is_paused: bool
@@ -54,15 +54,18 @@ class QueueSnapshot:
 
 @dataclass(frozen=True)
 class Gauges:
-    """Holds the gauges' values. Batch jobs are counted only in `batch_lines`."""
+    """Holds the gauges' values.
 
-    jobs: dict[tuple[str, str], int]  # live jobs, by (family, status)
+    A batch is an uploaded file in which each line is a request. The jobs of batches are counted only in `batch_lines`.
+    """
+
+    jobs: dict[tuple[str, str], int]  # the number of queued or running jobs, by (family, status)
     oldest: dict[str, float]  # seconds that the oldest queued job has waited, by family
-    webhooks: dict[str, int]  # undelivered webhooks, by state
+    webhooks: dict[str, int]  # the number of undelivered webhooks, by state
     kept_bytes: int  # size of the result cache
-    batch_lines: int  # lines of batches that have no result yet
-    file_bytes: int  # size of all files of the files API
-    oldest_claimed: dict[str, float]  # seconds since the oldest claimed job was first claimed, by family
+    batch_lines: int  # the number of batch lines that have no result yet
+    file_bytes: int  # total size of the files under /v1/files
+    oldest_claimed: dict[str, float]  # seconds since a dispatcher first claimed the oldest job that is still claimed, by family
 
 
 class GaugeReader:

@@ -1,6 +1,6 @@
-"""Write a replica's results to the result cache in the artifact store, and read those of earlier steps.
+"""Write a replica's results to the result cache in the artifact store, and read the results of earlier steps from it.
 
-`deployments/results/index.py` indexes them. A result's `location` is its key in the store.
+A result's `location` is its key in the store. The index of the cached results is in `deployments/results/index.py`.
 """
 
 import threading
@@ -28,7 +28,7 @@ WRITE_DELAY_SECONDS = 0.025
 FILE_SECONDS = 0.002
 BYTES_PER_SECOND = 1e9
 WRITERS = 4  # threads that write results; a write to a cloud bucket takes tens of milliseconds
-MAX_UNWRITTEN_BYTES = 500_000_000  # if more than this waits for a slow store, new results are not stored
+MAX_UNWRITTEN_BYTES = 500_000_000  # while more bytes than this wait to be written to a slow store, new results are not stored
 MEMORY_BYTES = 128_000_000  # size of the cache in RAM (`ResultMemory`)
 ENTRY_BYTES = 2_000  # overhead of each entry of that cache: the key, the envelope and Python's own objects
 
@@ -38,20 +38,24 @@ Content = Callable[[], bytes | memoryview]  # returns a file's content; it is ca
 def is_worth_storing(sealed: Sealed, *, seconds: float, is_needed: bool = False) -> bool:
     """Return whether to store the result in the envelope `sealed`, which took `seconds` to compute.
 
-    Its type must be storable. And it must either be needed later (`is_needed`), or take longer to compute than to store.
+    The result's type must be one that a cache file can hold (KINDS). A result that `is_needed` later is then always
+    stored. Any other result is stored only if computing it took longer than storing it would.
     """
     return sealed.kind.__name__ in KINDS and (is_needed or seconds > FILE_SECONDS + sealed.nbytes / BYTES_PER_SECOND)
 
 
 class ResultCache:
-    """Writes results in background threads, since only a later attempt or request may need them."""
+    """Reads and writes cached results.
+
+    Results are written in background threads, because only a later attempt or request may need the files.
+    """
 
     def __init__(self) -> None:
         self._memory = ResultMemory()
-        self._stores = dict[str, ArtifactStore]()
-        self._results = plain_threads("step-cache", WRITERS)
-        # Writes previews and sampler checkpoints. It is a single thread, because each file must replace the
-        # previous one in order.
+        self._stores = dict[str, ArtifactStore]()  # by URL
+        self._results = plain_threads("step-cache", WRITERS)  # the thread pool that writes results
+        # The thread that writes previews and sampler checkpoints. Each such file replaces the previous one, and a single
+        # thread keeps those writes in order.
         self._writer = plain_threads("previews-and-states", 1)
         self._newest: dict[tuple[str, str], Content] = {}  # the latest content that waits for `_writer`, by store URL and key
         self._unwritten_bytes = 0

@@ -1,4 +1,8 @@
-"""Check idempotency keys, and recognize the request that a key was first sent with."""
+"""Validate idempotency keys, and hash the requests that carry them.
+
+A client sends the same key again when it retries a request. The hash tells such a retry from a different request that
+reuses the key.
+"""
 
 import hashlib
 import json
@@ -7,7 +11,7 @@ from aiprod_components.errors import InvalidRequestError
 from deployments.service.parsing.body import Body
 
 FIELD = "idempotency-key"  # the name of the HTTP header, for error messages
-MAX_IDEMPOTENCY_KEY_LENGTH = 255  # max characters of an idempotency key
+MAX_IDEMPOTENCY_KEY_LENGTH = 255  # in characters
 
 
 def check_key(key: str) -> None:
@@ -22,6 +26,7 @@ def check_key(key: str) -> None:
 def hash_request(operation: str, body: Body) -> str:
     """Hash a request, to detect an idempotency key that is reused for another request. The order of fields does not matter."""
     files = {name: hashlib.sha256(data).hexdigest() for name, data in body.files.items()}
+    # The image routes rewrite a request's fields. They set `hashed_fields`, so that the hash covers what the client sent.
     fields = body.fields if body.hashed_fields is None else body.hashed_fields
     text = json.dumps([operation, fields, files], sort_keys=True)
     return hashlib.sha256(text.encode()).hexdigest()

@@ -1,4 +1,7 @@
-"""Run calls to the artifact store in threads of their own, so that database queries never wait behind a slow bucket."""
+"""Run blocking calls to the artifact store in a thread pool of their own.
+
+If they shared threads with database queries, a slow cloud bucket would hold up the queries.
+"""
 
 import asyncio
 from collections.abc import Callable
@@ -18,9 +21,14 @@ _threads = ThreadPoolExecutor(THREADS, "artifact-store")
 
 
 async def in_store_thread(call: Callable[..., T], /, *arguments: object, seconds: float | None = WAIT_SECONDS) -> T:
-    """Call a function in one of these threads. Raises StoreUnavailableError after `seconds`, which include waiting for a free thread."""
+    """Run `call(*arguments)` in the artifact store's thread pool, and return the result.
+
+    Raises StoreUnavailableError after a timeout of `seconds` (None: no timeout). Waiting for a free thread counts too.
+    """
     try:
         async with asyncio.timeout(seconds):
-            return await asyncio.get_running_loop().run_in_executor(_threads, partial(copy_context().run, call, *arguments))
+            loop = asyncio.get_running_loop()
+            call_in_context = partial(copy_context().run, call, *arguments)  # the thread sees the caller's context variables
+            return await loop.run_in_executor(_threads, call_in_context)
     except TimeoutError as error:
         raise StoreUnavailableError("the artifact store does not answer in time; try again in a few seconds") from error

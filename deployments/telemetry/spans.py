@@ -1,4 +1,4 @@
-"""Define a finished span, and the trace context that its children get."""
+"""Define the two records of OpenTelemetry tracing: a span (one timed operation), and the context that links spans into a trace."""
 
 import hashlib
 import secrets
@@ -12,7 +12,7 @@ from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapProp
 
 @dataclass(frozen=True)
 class TraceContext:
-    """Identifies a span, so that its children can refer to it. Spans whose context is not `sampled` are not exported."""
+    """Identifies a span, so that its child spans can refer to it. A span is exported only if its context has `sampled` set."""
 
     trace_id: str
     span_id: str
@@ -29,12 +29,14 @@ class TraceContext:
 
     @classmethod
     def new(cls, *, sampled: bool) -> "TraceContext":
+        """Start a new trace with random ids. As W3C prescribes, the trace id has 16 bytes and the span id has 8."""
         return cls(secrets.token_hex(16), secrets.token_hex(8), sampled)
 
     def child(self, *names: object) -> "TraceContext":
         """Return the context of a child span.
 
-        The child's id is a hash of this span's id and the `names`, so any process derives the same id. Without names it is random.
+        With `names`, as in `child("queue")`, the child's id is a hash of this span's id and those names. So every process
+        derives the same id for that child. Without `names`, the id is random.
         """
         if names:
             path = "/".join(map(str, (self.span_id, *names)))

@@ -1,8 +1,11 @@
-"""Read times.yaml: how long stages and hops (sending a call to a stage) take, and how stages slow down when they share cores.
+"""Read times.yaml, the timings from which the capacity planner predicts a server's speed.
 
-A unit of work is one token that passes once through the denoiser. A call's units are its forward passes, times its
-tokens, times a `token_cost` that says how costly its network is relative to the denoiser.
-1,000 units are one unit of `cost` in `POST /v1/plans`.
+The file says how long each stage takes, how long it takes to send a call to a stage (a "hop"), and how much stages slow
+down when they share CPU cores.
+
+Times depend on units of work. One unit is one token that passes once through the denoiser. A call has
+`forward passes * tokens * token_cost` units, where `token_cost` is the cost of a token in the call's network, relative
+to the denoiser. In the response of `POST /v1/plans`, a `cost` of 1 means 1,000 units.
 """
 
 from collections.abc import Mapping
@@ -16,7 +19,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.written_values import Strict
 
 Seconds = Annotated[float, Field(ge=0, allow_inf_nan=False)]
-Amount = Annotated[float, Field(gt=0, allow_inf_nan=False)]
+Amount = Annotated[float, Field(gt=0, allow_inf_nan=False)]  # a positive number: units of work, or seconds
 
 
 class StageTime(Strict):
@@ -52,9 +55,10 @@ class StageTime(Strict):
         """Return the mean duration of a call with this many units of work."""
         if not self.points:
             return self.seconds_per_call + self.seconds_per_unit * units
-        amounts, seconds = zip(*self.points, strict=True)
-        nearest = min(max(units, amounts[0]), amounts[-1])
-        return float(np.interp(nearest, amounts, seconds)) * units / nearest
+        measured_units, measured_seconds = zip(*self.points, strict=True)
+        # Outside the measured range, take the time at the nearest end, and scale it in proportion to the units.
+        clamped_units = min(max(units, measured_units[0]), measured_units[-1])
+        return float(np.interp(clamped_units, measured_units, measured_seconds)) * units / clamped_units
 
     def host_seconds(self, units: float) -> float:
         return 0.0 if self.host is None else self.host.seconds(units)

@@ -1,4 +1,7 @@
-"""Provide what the measuring GPU checks share: their result type, a timer, and tests for CUDA and free GPU memory."""
+"""Provide helpers for the GPU checks that measure something, such as speed, instead of comparing two results.
+
+The helpers are a result type, a timer, and functions that require CUDA or free GPU memory.
+"""
 
 import gc
 from collections.abc import Callable, Mapping
@@ -11,21 +14,21 @@ import torch
 from aiprod.cli.gpu_check.context import CannotRunError, CheckContext
 from aiprod_components.devices.detection import lacks_bfloat16
 
-MAX_REPEATS = 1000  # the most calls that one timing averages
+MAX_REPEATS = 1000  # a timing averages over at most this many calls
 
 
 @dataclass(frozen=True)
 class Measured:
-    """Holds a check's findings: a `summary` to print, and `figures` for the report. If `error` is set, the check has failed."""
+    """Holds the findings of a check."""
 
-    summary: str
-    figures: Mapping[str, Any]
-    error: str | None = None
+    summary: str  # the text that is printed
+    figures: Mapping[str, Any]  # the measured values, by name
+    error: str | None = None  # why the check has failed, or None if it has passed
 
 
 @dataclass(frozen=True)
 class Measurement:
-    """Wraps a check that reports its own findings instead of comparing two results. `measure` may raise CannotRunError."""
+    """Describes a check that measures something. `measure` raises CannotRunError if this machine cannot run the check."""
 
     measure: Callable[[CheckContext], Measured]
 

@@ -1,6 +1,6 @@
 """Implement `aiprod convert`, which turns a single-file LTX-2 checkpoint into a diffusers folder that can be served.
 
-It also converts torchvision's RAFT weights, and adds them to a model's folder.
+The command also converts torchvision's weights of RAFT, an optical flow network, and adds them to a model's folder.
 """
 
 from collections.abc import Mapping
@@ -18,12 +18,15 @@ COLUMNS = (TextColumn("{task.description}"), BarColumn(), DownloadColumn(), Time
 
 Source = Annotated[Path, typer.Argument(help="The checkpoint, a .safetensors file; or weights of RAFT, a .pth file.", show_default=False)]
 Folder = Annotated[
-    Path, typer.Argument(help="The folder to write. It must not exist; for RAFT, that of a family's weights.", show_default=False)
+    Path,
+    typer.Argument(help="For LTX-2, a new folder to write. For RAFT, the existing folder of a model's weights.", show_default=False),
 ]
-Base = Annotated[Path | None, typer.Option("--from", help="A diffusers folder of LTX-2 2.0 for the parts that the file lacks.")]
+Base = Annotated[
+    Path | None, typer.Option("--from", help="A diffusers folder of LTX-2.0, which supplies the parts that the checkpoint lacks.")
+]
 Variant = Annotated[str | None, typer.Option(help="dev or distilled. [default: from the file's name]")]
 ExpectedVersion = Annotated[
-    str | None, typer.Option("--version", help="The version that you expect: 2.0, 2.3 or 2.5. Another one is an error.")
+    str | None, typer.Option("--version", help="Fail unless the checkpoint has this version of LTX-2: 2.0, 2.3 or 2.5.")
 ]
 
 
@@ -32,20 +35,22 @@ def convert(
 ) -> None:
     """Turn a single-file LTX-2 checkpoint into a diffusers folder; it must be of version 2.0.
 
-    Or add torchvision's RAFT (raft_large or raft_small) to the folder of a family's weights, which then estimates optical flow with it.
+    Or add torchvision's RAFT (raft_large or raft_small) to the folder of a model's weights. The model then uses RAFT for optical flow.
     """
     if source.is_dir():
         raise InvalidRequestError(f"{source} is a folder, not a file; a diffusers folder can be served without conversion", field="source")
     if not source.is_file():
         raise InvalidRequestError(f"{source} does not exist; name a .safetensors file", field="source")
     if source.suffix == ".pth":
-        _convert_raft(source, folder, {"from": base, "variant": variant, "version": version})
+        ltx2_options = {"from": base, "variant": variant, "version": version}  # each is refused if it is given
+        _convert_raft(source, folder, ltx2_options)
         print_result(folder, {"output": str(folder)}, as_json=as_json)
         return
     if source.suffix != ".safetensors":
         raise InvalidRequestError(f"{source} is not a .safetensors file; download the checkpoint in that format", field="source")
     from aiprod_components.architectures import ARCHITECTURES
 
+    # Only the architecture of LTX-2 has a converter. `load()` below imports it.
     converter = next(each.convert for each in ARCHITECTURES.values() if each.convert is not None)
     with killed_if_stuck(), Progress(*COLUMNS, console=err) as bars:
         bar = bars.add_task("reading", total=None)
@@ -53,9 +58,9 @@ def convert(
         def show(part: str, done: int, total: int) -> None:
             bars.update(bar, description=part, completed=done, total=total)
 
-        lines = converter.load()(source, folder, base=base, variant=variant, version=version, watch=show)
-    for line in lines:
-        err.say(line)
+        messages = converter.load()(source, folder, base=base, variant=variant, version=version, watch=show)
+    for message in messages:
+        err.say(message)
     print_result(folder, {"output": str(folder)}, as_json=as_json)
 
 

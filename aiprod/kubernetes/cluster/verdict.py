@@ -1,4 +1,4 @@
-"""Decide whether a RayService serves its current spec, is still starting or has failed, and say what is in the way."""
+"""Decide whether a RayService serves its current spec, is still starting or has failed, and explain why."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -9,14 +9,17 @@ from aiprod.kubernetes.cluster.companions import Companions
 from aiprod.kubernetes.cluster.service import DEADLINE_ANNOTATION, FAILURE_STATUSES, HEAD, Cluster, Event, Service
 from deployments.config.defaults import DISPATCHER, INGRESS
 
-# Appears in KubeRay's Event when Serve rejects the config. An HTTP status other than 400 only means that the head is starting.
+# This text appears in a Kubernetes Event when Serve rejects the config that KubeRay sends.
+# The same Event with an HTTP status other than 400 only means that Ray's head is still starting.
 CONFIG_REJECTED = "UpdateDeployments fail: 400"
-# The reasons of warning Events to ignore: every start and stop causes them, or the pod's own status says more.
+# Warning Events with one of these reasons are ignored. Some occur at every start and stop. For the others, the pod's own
+# status says more.
 ROUTINE_WARNINGS = (
     *("Unhealthy", "FailedScheduling", "BackOff", "FailedPreStopHook"),
     *("FailedToUpdateServeApplications", "FailedToGetServeApplicationStatus", "FailedToUpdateHeadPodServeLabel"),
 )
-# Parts of messages for the user.
+# Parts of messages for the user. The first two follow a cluster's name. The supervisor is our process that upgrades and
+# replaces clusters.
 DRAINED_MESSAGE = "; it claims no more jobs, so videos wait for stages that have not loaded"
 LOST_MESSAGE = "has lost Ray's state, as after the loss of Redis' data or of its head's node, and its API is down"
 REPLACE_BY_HAND = "the supervisor replaces it at most three times a day; beyond that, delete the RayService and apply again"
@@ -25,7 +28,7 @@ NO_COMPANIONS = Companions()
 
 @dataclass(frozen=True)
 class Verdict:
-    """The state of a service. `reason` explains the outcome; for "waits" it names the phase of the start.
+    """The state of a RayService. `reason` explains the outcome; for "waits" it says which phase the start has reached.
 
     `problems` are additional warnings, which can exist even while the service serves.
     """
@@ -38,13 +41,18 @@ class Verdict:
 def judge(service: Service, warnings: Sequence[Event], *, stale: Service | None, companions: Companions = NO_COMPANIONS) -> Verdict:
     """Decide whether a service serves its current spec.
 
-    `stale` is the service as it was before a change, or None. KubeRay may still show that old status, which must not count.
+    - `warnings` are the warning Events from Kubernetes.
+    - `stale` is the service as it was before the spec was changed, or None. KubeRay may still show the status from
+      that time, which must be ignored.
+    - `companions` is the state of the objects that the service depends on, such as Redis and the Jobs that download weights.
     """
-    cluster = service.pending or service.active
+    cluster = service.pending or service.active  # during an upgrade, judge the new (pending) cluster
     if refusal := _refusal(service, warnings, stale=stale):
         return Verdict("fails", refusal)
     is_observed = service.observed_generation >= service.generation  # whether KubeRay has seen the current spec
-    # A cluster that was drained for a GPU handover does not serve, although Serve still reports its applications as running.
+    # During an upgrade, the active cluster may be drained (it claims no more jobs) to hand its GPUs to the new cluster.
+    # If the drain is undone, the cluster is "recovering" until its stages have loaded again. In both states the cluster
+    # does not serve, although Serve still reports its applications as running.
     is_paused = bool(service.active and (service.active.is_drained or service.active.is_recovering))
     is_running = cluster and cluster.is_running and not is_paused
     is_done = is_observed and is_running and not service.pending and service.ready.status == "True"

@@ -1,7 +1,8 @@
-"""Encode clips and captions once, with the same stages that serve requests, and cache their latents and prompt embeddings.
+"""Encode training clips and captions once, and cache their latents and prompt embeddings on disk.
 
-A file's name is a hash of the clip's content, its bucket and the encoder. So renamed clips are found, and changed ones are
-encoded again.
+They are encoded by the same stages that serve requests. A cache file's name is a hash of the clip's content, its bucket
+(the size and length at which it is trained) and the encoder. So a renamed clip is still found in the cache, and a
+changed clip is encoded again.
 """
 
 import hashlib
@@ -40,7 +41,7 @@ from aiprod_components.values import InputAudio, LatentGrid, VideoShape
 
 logger = logging.getLogger(__name__)
 
-MAX_CLIPS_DECODED_AHEAD = 4  # max clips decoded ahead of the encoder; one of 1280x704x121 takes 330 MB
+MAX_CLIPS_DECODED_AHEAD = 4  # limits the RAM of clips that wait for the encoder; 121 frames of 1280x704 take 330 MB
 
 ProgressCallback = Callable[[int], None]  # a progress callback, which gets the number of items that are done
 
@@ -51,16 +52,16 @@ def default_cache() -> Path:
 
 
 def default_inspection_cache() -> Path:
-    """Return the folder that caches what inspecting each clip has found: its size, length, cuts and defects."""
+    """Return the folder that caches the results of inspecting clips: each clip's size, length, scene cuts and defects."""
     return default_cache() / "facts"
 
 
 @dataclass(frozen=True)
 class Control:
-    """Names the control signal of an in-context LoRA (such as edges), and the factor by which its reference is downscaled."""
+    """Describes the input of an in-context LoRA, which is a LoRA that learns to follow a second video (the reference)."""
 
-    name: str
-    downscale: int = 1
+    name: str  # the kind of control signal in the reference, such as edges
+    downscale: int = 1  # the reference's width and height are the clip's, divided by this factor
 
 
 @dataclass(frozen=True)
@@ -71,13 +72,13 @@ class Example:
     caption: str
     video: VideoShape
     latents: Path
-    reference: Path | None = None  # latents of the reference, which is the input video of an in-context LoRA
+    reference: Path | None = None  # latents of the reference video, for an in-context LoRA
     mask: Path | None = None  # the loss weight of each latent
     reference_video: Path | None = None  # the video file that the reference was made from
     audio: Path | None = None  # normalized audio tokens, if audio is trained
     source: Path | None = None  # the clip's video file
-    other_captions: tuple[str, ...] = ()
-    start: int = 0  # the span's first frame in the clip
+    other_captions: tuple[str, ...] = ()  # alternatives to `caption`, if the clip has several captions
+    start: int = 0  # the frame of the clip at which this example begins
 
 
 class _View(NamedTuple):

@@ -23,11 +23,16 @@ PYTHON_REPR = re.compile(rf"\[{ELEMENTS}\]|\({QUOTED},{ELEMENTS}\)|b{QUOTED}", r
 
 def parse_file_name(cell: object) -> str:
     """Return the file name in a cell, without characters that no name can have, such as the NUL bytes that a crash leaves."""
+    # Surrogates are removed too, except U+DC80 to U+DCFF: Python uses those for a name's bytes that are not UTF-8.
     return re.sub(r"[\0\ud800-\udc7f\udd00-\udfff]", "", str(cell)).strip()
 
 
 def parse_captions(cell: object) -> list[object]:
-    """Return the captions in a cell. pandas writes a list or an array into CSV as Python prints it."""
+    """Return the captions in a cell: one, several or none.
+
+    A CSV cell may hold a list as Python prints it, such as `['a cat', 'a dog']`, because pandas writes lists that way.
+    Numbers become strings. Values of other types are returned unchanged, so that the caller can refuse them.
+    """
     if isinstance(cell, str):
         with suppress(ValueError, SyntaxError, TypeError, RecursionError), warnings.catch_warnings(action="ignore"):
             cell = _parse_repr(cell)
@@ -37,7 +42,9 @@ def parse_captions(cell: object) -> list[object]:
 
 def _parse_repr(cell: str) -> object:
     """Parse a cell that is a printed list, array, tuple or bytes. Return any other cell unchanged."""
-    if cell.startswith("[{'"):  # a captioner's whole response, which must not be taken for a caption
+    # A printed list of dicts is the raw response of a captioning model. Parse it, so that the caller refuses the dicts.
+    # As a string, the whole response would pass for a caption.
+    if cell.startswith("[{'"):
         return ast.literal_eval(cell)
     if not PYTHON_REPR.fullmatch(cell):
         return cell

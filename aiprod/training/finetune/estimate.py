@@ -1,6 +1,7 @@
 """Estimate a fine-tuning run's GPU memory and time, before any weights are loaded.
 
-Memory follows from the headers of the weight files, and time from a short benchmark.
+Memory is computed from the tensor shapes in the headers of the weight files. Time is computed from the run's FLOPs and
+a short benchmark of the device.
 """
 
 import re
@@ -21,9 +22,11 @@ from aiprod_components.families.base import Family
 STORED_BYTES = {"float8": 1, "bfloat16": 2, "float32": 4}  # bytes per frozen weight, by the dtype that it is stored in
 FLOAT32_BYTES = 4  # bytes per float32 value
 TRAINED_BYTES = FLOAT32_BYTES * 5  # per trained parameter: weight, gradient, two optimizer moments and EMA
-SECONDS_PER_DAY = 86_400  # seconds
-FORWARD_PASSES_PER_STEP = 3  # cost of a step in forward passes: one forward, and a backward pass that costs two; checkpointing adds one
-ASSUMED_GPU = "an H100"  # the GPU that is assumed when a run is planned for another machine
+SECONDS_PER_DAY = 86_400
+# The cost of a training step, in forward passes: one forward pass, and a backward pass that costs as much as two.
+# Gradient checkpointing adds one more.
+FORWARD_PASSES_PER_STEP = 3
+ASSUMED_GPU = "an H100"  # the estimate is for this GPU if the run asks for CUDA and this machine has none
 ASSUMED_GPU_FLOPS = {"bfloat16": 989e12, "float32": 67e12}  # that GPU's FLOP/s, from its data sheet
 FLOPS_UTILIZATION = 0.4  # fraction of the peak FLOP/s that a training step reaches
 
@@ -38,7 +41,11 @@ class Estimate:
 
 
 def estimate_run(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, workers: int = 1) -> Estimate:
-    """Estimate one worker's memory and time. Both are rough: they say whether the run fits, and whether it takes minutes or days."""
+    """Estimate the memory and time of one worker, in a run that `workers` processes share.
+
+    Both figures are rough: they say whether the run fits, and whether it takes minutes or days.
+    """
+    # The shape of each weight that training can change, by the weight's name.
     shapes = family.changeable_shapes("denoiser")
     lora_layers = re.compile(layer_pattern(recipe.layers, family))
     weight_count = sum(map(prod, shapes.values()))
@@ -47,26 +54,30 @@ def estimate_run(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *,
     # The transformer's blocks and its hidden width are inferred from the names and shapes of its weights.
     block_matches = (re.match(r"(\w*blocks\.\d+)\.", name) for name in shapes)
     blocks = {match[1] for match in block_matches if match}
+    # The output projection of self-attention has one row for each hidden channel.
     width = max(shape[0] for name, shape in shapes.items() if re.search(r"attn1\.to_out\.0|attention\.out", name))
     weights_per_block = sum(prod(shape) for name, shape in shapes.items() if re.match(r"\w*blocks\.\d+\.", name)) / max(len(blocks), 1)
     batch_per_worker = ceil(recipe.batch / workers)
-    tokens = [_tokens_of(clip, recipe, family) for clip in clips if clip.bucket is not None]
-    value_bytes = 2 if recipe.precision == "bfloat16" else 4
+    # A clip without a bucket (the size at which it is trained) is left out of the run.
+    tokens_per_clip = [_tokens_of(clip, recipe, family) for clip in clips if clip.bucket is not None]
+    value_bytes = 2 if recipe.precision == "bfloat16" else 4  # bytes per value during computation
     stored_bytes = STORED_BYTES[recipe.stored_as or family.options.dtype_name]
     weight_bytes = stored_bytes * weight_count
     shards = workers if recipe.sharded else 1
     if recipe.offloads_weights:
-        # The weights outside the blocks, and the one block that is computing.
+        # The GPU holds only the weights outside the blocks, and the one block that is computing.
         weight_bytes = value_bytes * (weight_count - (len(blocks) - 1) * weights_per_block)
     elif recipe.sharded:
+        # The GPU holds this worker's shard, and the whole block that is computing.
         weight_bytes = stored_bytes * (weight_count / workers + weights_per_block)
     trained_parameters = weight_count / shards if recipe.kind == "full" else lora_parameters
     passes = FORWARD_PASSES_PER_STEP + recipe.checkpointing - (0 if recipe.kind == "full" else 1)  # frozen weights need no gradient
     passes += recipe.preservation.share  # preserved prompts take one more pass, without the LoRA
-    flops_per_pass = fmean(count * (2 * weight_count + 4 * count * width * len(blocks)) for count in tokens)  # layers, and attention
+    # For each token, the first term counts the linear layers, and the second counts attention.
+    flops_per_pass = fmean(count * (2 * weight_count + 4 * count * width * len(blocks)) for count in tokens_per_clip)
     total_flops = flops_per_pass * passes * batch_per_worker * recipe.steps * recipe.accumulation * len(experts_of(recipe, family))
     activation_bytes = (
-        _activation_bytes(recipe, family, blocks=len(blocks), value_bytes=value_bytes) * width * batch_per_worker * max(tokens)
+        _activation_bytes(recipe, family, blocks=len(blocks), value_bytes=value_bytes) * width * batch_per_worker * max(tokens_per_clip)
     )
     memory = weight_bytes + _trained_bytes(recipe, workers=workers) * trained_parameters + activation_bytes
     if recipe.device.startswith("cuda") and not torch.cuda.is_available():  # the run is planned here for another machine

@@ -1,4 +1,4 @@
-"""List the files that are published of a finished LoRA run: the LoRA, its model card, and samples.
+"""List the files to publish from a finished LoRA run: the LoRA, its model card, and sample videos.
 
 Samples that reveal a training clip or its caption are left out.
 """
@@ -22,7 +22,8 @@ from aiprod_components.families.base import Family
 from aiprod_components.hub.catalogue import CATALOGUE
 from aiprod_components.hub.repositories import is_named
 
-BUILT_IN_MODELS = ("miniature", "aiprod", "ltx2", *CATALOGUE)  # built-in model names, which reveal no path of the user's
+# Model names that the model card may show. Any other name may reveal a path on the user's machine.
+BUILT_IN_MODELS = ("miniature", "aiprod", "ltx2", *CATALOGUE)
 # The option of `aiprod generate` for each input image that a model may require.
 IMAGE_OPTIONS = {"image": "--image first.png", "last_frame": "--last-frame last.png"}
 # The recipe's fields that the model card shows. The other fields may reveal paths on the user's machine.
@@ -38,7 +39,7 @@ class Sample:
 
 
 def files_to_publish(run: Path, *, repository: str) -> dict[str, Path | bytes]:
-    """Return the files to publish, by their path in the repository; each is a local file or its content.
+    """Map each path in the Hugging Face `repository` to what is published there: a local file, or bytes.
 
     Raises InvalidRequestError if the run has no finished LoRA.
     """
@@ -60,10 +61,12 @@ def files_to_publish(run: Path, *, repository: str) -> dict[str, Path | bytes]:
 
 
 def write_model_card(recipe: TuningRecipe, family: Family, *, clips: int, samples: list[Sample], repository: str) -> str:
-    """Return the model card of a LoRA."""
-    base = hooks_of(family).repository(family)
-    task = "image-to-video" if family.required_fields else "text-to-video"
-    names = {expert.lora_name(recipe.name): expert.noise for expert in experts_of(recipe, family)}
+    """Return the model card of a LoRA. `clips` is the number of clips that the LoRA was trained on."""
+    base = hooks_of(family).repository(family)  # the base model's repository on the Hub, or None
+    task = "image-to-video" if family.required_fields else "text-to-video"  # the required fields are input images
+    # Wan 2.2 A14B has two denoisers ("experts"), for "high" and for "low" noise, and each gets its own LoRA.
+    # A model with one denoiser has one LoRA, whose `noise` is None.
+    noise_by_lora = {expert.lora_name(recipe.name): expert.noise for expert in experts_of(recipe, family)}
     # The card's YAML metadata, which the Hugging Face Hub reads.
     metadata: dict[str, Any] = {"license": "other", "license_name": "that-of-the-base-model", "pipeline_tag": task}
     metadata |= {"tags": ["lora", task, "aiprod"]}
@@ -74,7 +77,7 @@ def write_model_card(recipe: TuningRecipe, family: Family, *, clips: int, sample
     title = family.title.partition(":")[0] if is_local else family.title
     served = recipe.model_copy(update={"model": base or "MODEL"}) if is_local and recipe.model not in BUILT_IN_MODELS else recipe
     prompt = shlex.quote(samples[0].prompt if samples else recipe.trigger or "a prompt")
-    files = " and ".join(f"`{name}.safetensors`" for name in names)
+    files = " and ".join(f"`{name}.safetensors`" for name in noise_by_lora)
     lines = [
         f"# {as_text(recipe.name)}",
         f"A LoRA for {title}, trained on {clips} clips with AIPROD."
@@ -85,7 +88,7 @@ def write_model_card(recipe: TuningRecipe, family: Family, *, clips: int, sample
         as_block(f"aiprod generate {prompt} {options_for(served, family)}"),
     ]
     if base is not None:
-        calls = " and ".join(f'`pipeline.load_lora_weights("{repository}"{_load_arguments(*each)})`' for each in names.items())
+        calls = " and ".join(f'`pipeline.load_lora_weights("{repository}"{_load_arguments(*each)})`' for each in noise_by_lora.items())
         lines.append(f"diffusers: {calls}. ComfyUI: put {files} into `models/loras`.")
     settings = [(name, _written(getattr(recipe, name))) for name in SHOWN_FIELDS]
     lines += ["## Training", as_table([("", ""), *settings]), "## Licence", f"That of the base model, {title}: {family.licence}."]

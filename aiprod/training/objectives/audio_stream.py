@@ -1,8 +1,8 @@
-"""Train the audio stream, which denoises audio latents beside the frozen video backbone, by flow matching.
+"""Train the audio stream, a network that denoises audio latents beside the frozen video backbone, by flow matching.
 
-Training has two rounds. In the first, the audio learns to follow the video, which needs no gradients through the
-video backbone. In the second (`listening`), the video learns to follow given audio. That round trains only the layers
-by which the video attends to the audio.
+Training has two rounds. In the first round, the audio learns to match the video. This needs no gradients through the
+video backbone. In the second round (`listening`), the video learns to match given audio. That round trains only the
+layers by which the video attends to the audio (`model.listen`).
 """
 
 import random
@@ -35,7 +35,7 @@ from aiprod_components.models.aiprod_v2.recomputation import recompute_blocks
 from aiprod_components.models.checkpoint import load_model
 from aiprod_components.models.configs import AudioStreamConfig, AudioVAEConfig
 
-AUDIO_DRAWS_PER_CLIP = 3  # in the first round, one costly video pass is reused for this many noisings of the audio
+AUDIO_DRAWS_PER_CLIP = 3  # the first round reuses each costly video pass for this many draws of the audio's noise
 
 
 class AudioStreamRecipe(BaseRecipe):
@@ -43,30 +43,33 @@ class AudioStreamRecipe(BaseRecipe):
 
     component: Literal["sound_stream"]
     model: AudioStreamConfig
-    start_from: Literal["sound_stream"] | None
+    start_from: Literal["sound_stream"] | None  # the trained network whose weights this round starts from, if any
     listening: bool  # True for the second round
-    sigmas: NoiseLevels
+    sigmas: NoiseLevels  # the distribution of the video's noise levels
     given: float = Field(ge=0, le=1)  # first round: fraction of clips whose video is free of noise
     apart: float = Field(ge=0, le=1)  # first round: fraction of clips whose audio does not see the video
 
 
 class ClipsWithAudio(NamedTuple):
-    """Holds a batch with its audio, its video's noise and both noise levels, in RAM. `generator` is for the audio's noise."""
+    """Holds everything that one training step draws, in RAM."""
 
     batch: Clips
     captions: list[str]
-    samples: Waveforms
-    noise: Latents
-    levels: Float[Tensor, " B"]
+    samples: Waveforms  # the clips' audio
+    noise: Latents  # the noise to add to the video's latents
+    levels: Float[Tensor, " B"]  # the video's noise level, for each clip
     audio_levels: Float[Tensor, " B"]
-    generator: torch.Generator
+    generator: torch.Generator  # draws the audio's noise later
 
 
 class AudioStreamObjective(Objective[AudioStreamRecipe, SoundStream]):
+    """Computes the loss of the audio stream, in either round."""
+
     def __init__(self, recipe: AudioStreamRecipe, workspace: Workspace, source: Source[Clips], prompts: PromptEncoder) -> None:
         super().__init__(recipe, workspace)
         self.source = source
         self.prompts = prompts
+        # The base class starts `prefetcher`. `_batches` is the same object, with a precise type.
         self.prefetcher = self._batches = Prefetcher(self.draw)
         self.set_model(SoundStream(recipe.model), recipe.start_from)
         self.model.requires_grad_(not recipe.listening)

@@ -16,9 +16,9 @@ from aiprod_components.models.configs import BackboneConfig, VideoVAEConfig, rea
 
 
 def fields_of_model(folder: Path) -> dict[str, Any]:
-    """Return the recipe fields that are fixed by the finished model in `folder`.
+    """Return the fields of the run's recipe (its settings) that the finished model in `folder` determines.
 
-    Raises InvalidRequestError if it holds no such model.
+    Raises InvalidRequestError if the folder holds no model that `--new-model` has trained.
     """
     model = ModelFile.read(folder)
     if model is None or not all((folder / f"{name}.safetensors").is_file() for name in ("vae", "denoiser", TEXT_ENCODER)):
@@ -34,7 +34,10 @@ def fields_of_model(folder: Path) -> dict[str, Any]:
 
 
 def check_fits(recipe: ModelRecipe, folder: Path) -> None:
-    """Raise InvalidRequestError unless the model in `folder` has the design and the backbone that the recipe asks for."""
+    """Raise InvalidRequestError unless the model in `folder` has the design and the backbone that the recipe asks for.
+
+    The design is a set of optional changes to the networks (see `Design`). The backbone is the denoiser's transformer.
+    """
     if recipe.design != _design_of(folder):
         raise InvalidRequestError(
             f"a run with --weights keeps that model's design ({_design_of(folder)}); leave design out", field="design"
@@ -42,6 +45,7 @@ def check_fits(recipe: ModelRecipe, folder: Path) -> None:
     backbone = _backbone_of(folder)
     if backbone == recipe.sized.backbone:
         return
+    # Suggest the value of --new-model whose backbone is as wide as the finished model's.
     size = next((name for name, size in SIZES.items() if size.backbone.width == backbone.width), recipe.new_model)
     raise InvalidRequestError(
         f"--weights {folder} has other networks than --new-model {recipe.new_model} with patch {recipe.patch}; name --new-model {size}, "
@@ -53,8 +57,8 @@ def check_fits(recipe: ModelRecipe, folder: Path) -> None:
 def copy_model(folder: Path, weights: Path, *, with_audio: bool, parts: Collection[str] = ()) -> None:
     """Copy the networks that a run trains, and the tokenizer, from the model in `folder` to the run's folder `weights`.
 
-    Optional LoRAs are copied only if they are among `parts`. The others would no longer match the further trained
-    denoiser.
+    `parts` names what the run will train. An optional LoRA is copied only if `parts` names it. A LoRA that is not
+    trained again would not match the denoiser, which the run changes.
     """
     outdated = {*OPTIONAL_CONTROLS, *CAMERAS}.difference(parts)
     copied = (part for name, part in PARTS.items() if name not in outdated and (with_audio or not part.is_audio))

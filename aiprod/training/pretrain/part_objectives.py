@@ -1,4 +1,8 @@
-"""Build the objective (network, loss and data source) of each part of a new model, and encode the clips that it needs."""
+"""Build the objective (network, loss and data source) for each part of a new model, and encode the clips that it needs.
+
+A part is one network, such as the VAE, or one phase of the denoiser's training. A span is a run of consecutive frames
+that is cut from a clip.
+"""
 
 import random
 from collections.abc import Callable, Mapping, Sequence
@@ -38,28 +42,32 @@ from aiprod_components.models.aiprod_v2.video_vae import VideoVAE, VideoVAEConfi
 from aiprod_components.models.checkpoint import load_model
 
 CAPTION_DROPOUT = 0.1  # fraction of the clips that are trained with an empty caption
-# The same for control LoRAs; with the whole scene in the caption, they would learn to ignore the reference.
+# The caption dropout for control LoRAs, which learn to follow a reference video, such as a clip's edges. It is high
+# because a caption describes the whole scene: a LoRA that always saw the caption would learn to ignore the reference.
 CONTROL_DROPOUT = 0.5
-# Fraction of the upsampler's batches whose crops may be whole frames, as its inputs are when serving.
+# The upsampler trains on crops, but gets whole frames when it serves. So in this fraction of its batches, a crop may be
+# the whole frame.
 WHOLE_FRAME_FRACTION = 0.5
 FULL_RESOLUTION_TOKEN_FACTOR = 4  # a clip has this many times more tokens at full resolution than at half resolution
 AUDIO_LATENTS = 32  # latent frames per training example of the audio VAE and the vocoder
-# Ranks wait for each other after encoding this many spans; with one barrier at the end, a fast rank would time out.
+# The training processes (ranks) wait for each other whenever this many spans are encoded. If they waited only once, at
+# the end, a fast rank would time out.
 SPANS_PER_BARRIER = 1000
-MAX_PREFETCHED_BATCHES = 4  # max batches that are prefetched
+MAX_PREFETCHED_BATCHES = 4
 
 
 class Trainable(Protocol):
-    """Trains one part in a folder, and returns its metrics on held-out clips."""
+    """Trains one part, with `folder` for its files, and returns the part's metrics on held-out clips."""
 
     def train(self, folder: Path, *, watch: Callable[[int], None], observer: Observer) -> StepMetrics: ...
 
 
 class PartObjectives:
-    """Builds the objectives of a run. A part is one network or training phase; a span is a piece of a clip.
+    """Builds the objectives of a run.
 
-    Spans are encoded into the folder `cache` when an objective first needs them, and the ranks share that work.
-    `encoder` is the file of the VAE whose encoder defines the latents; the cache is keyed by it.
+    `footage` has the run's clips and their spans. Spans are encoded into the folder `cache` when an objective first
+    needs them, and the ranks share that work.
+    `encoder` is the weights file of the VAE that encodes the spans. Cached latents are reused only for the same VAE.
     """
 
     def __init__(self, recipe: ModelRecipe, footage: Footage, *, cache: Path, encoder: Path, watcher: Watcher) -> None:
@@ -72,7 +80,8 @@ class PartObjectives:
         self._size = recipe.sized
         self._device = torch.device(recipe.device)
         self._validation_spans = pick_varied_spans(footage.held_out, HELD_OUT_SPANS)
-        # The spans that the denoiser's phases train on. A short run encodes no more spans than its steps will see.
+        # The spans for the phases of the denoiser's training. Pick at most one span for each example that those phases
+        # will draw, so that a short run does not encode spans that it never uses.
         self._phase_spans = pick_varied_spans(
             footage.trained, sum(recipe.parts[phase].steps * recipe.parts[phase].batch for phase in PHASES)
         )

@@ -1,4 +1,4 @@
-"""Decode a video's VAE tiles on several ranks.
+"""Spread the VAE decoding of one video over several GPUs (ranks), by cutting the video into tiles.
 
 Each rank decodes some tiles and sends them to rank 0, which blends them just as a single process would.
 """
@@ -16,7 +16,11 @@ from aiprod_components.stages.vae_decoder import VideoDecoder
 
 
 class MultiRankDecoder(VideoDecoder, RankHolder):
-    """The base of decoder stages that can span several ranks. On each rank, `factory` builds the object that holds the VAE."""
+    """The base class of decoder stages that can span several ranks.
+
+    `factory` is called on each rank, and builds the object that holds that rank's VAE. If `ranks` is None, the stage
+    runs in this process alone.
+    """
 
     def __init__(self, family: Family, factory: Factory, *, device: torch.device, ranks: Ranks | None) -> None:
         super().__init__(family, device=device)
@@ -24,12 +28,14 @@ class MultiRankDecoder(VideoDecoder, RankHolder):
 
 
 def gather_tiles(own: Sequence[Tensor], owners: Sequence[int], *, like: Tensor, group: dist.ProcessGroup) -> list[Tensor]:
-    """Return all ranks' tiles on rank 0, and nothing on the others.
+    """Send every rank's tiles to rank 0. Return all tiles on rank 0, and an empty list on the other ranks.
 
-    `owners` has the rank of each tile, and `own` this rank's tiles in that order. All have the dimensions, dtype and device of `like`.
+    `owners[i]` is the rank that has decoded tile i. `own` has the tiles that this rank has decoded, in the same order.
+    Every tile has the same number of dimensions, dtype and device as the tensor `like`.
     """
-    # First share the tiles' shapes, so that rank 0 can allocate their memory. Before each exchange, `vote_ready` waits for
-    # all ranks, and raises on all of them if one has failed, for example by running out of memory.
+    # First share the tiles' shapes, so that rank 0 can allocate the tiles. Each rank fills in its own rows of `shapes`,
+    # and `all_reduce` sums them. Before each exchange, `vote_ready` waits for all ranks. It raises on every rank if one
+    # has failed, for example by running out of memory.
     rank = group.rank()
     shapes = torch.zeros(len(owners), like.ndim, dtype=torch.int64)
     own_numbers = [number for number, owner in enumerate(owners) if owner == rank]
@@ -50,9 +56,9 @@ def gather_tiles(own: Sequence[Tensor], owners: Sequence[int], *, like: Tensor, 
 
 
 def _exchange(transfers: list[dist.P2POp]) -> None:
-    """Run the transfers as one batch, on the group's communicator.
+    """Run the transfers as one batch, which uses the NCCL communicator that the process group already has.
 
-    For separate transfers, NCCL would create further communicators, just when GPU memory is fullest.
+    For separate transfers, NCCL would create more communicators. They take GPU memory just when the least is free.
     """
     for work in dist.batch_isend_irecv(transfers) if transfers else ():
         work.wait()

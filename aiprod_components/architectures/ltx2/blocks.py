@@ -19,8 +19,8 @@ Arguments = dict[str, Any]  # a block's keyword arguments, as diffusers names th
 class Modulation(NamedTuple):
     """A block's AdaLN shifts, scales and gates, for video or for audio.
 
-    There is a set for self-attention, one for the feed-forward (`ffn_*`), and one for attention to the prompt
-    (`text_*`). LTX-2.0 lacks the last.
+    There is one set for self-attention, one for the feed-forward (`ffn_*`), and one for attention to the prompt
+    (`text_*`). In LTX-2.0, the `text_*` fields are None.
     """
 
     shift: Tensor
@@ -35,11 +35,14 @@ class Modulation(NamedTuple):
 
 
 def fuse_blocks(transformer: Any) -> None:
-    """Replace a transformer's blocks with fused ones. Call this before it is placed on a device."""
+    """Replace a transformer's blocks with fused ones. Call this before the transformer is moved to a device."""
+    # `RoutedBlocks` is a ModuleList through which other code can take over the transformer's loop over its blocks.
     transformer.transformer_blocks = RoutedBlocks(map(JointBlock, transformer.transformer_blocks))
     for layer in transformer.modules():
-        if hasattr(layer, "processor"):
+        if hasattr(layer, "processor"):  # an attention layer
             layer.set_processor(LTX2Attention())
+    # Embed a timestep once for each group of tokens that share it, instead of once per token. The transformer's last norm
+    # still needs a row per token, and reads the output of `time_embed` at index 1.
     group_timesteps(transformer, transformer.time_embed, for_last_norm=1)
 
 
@@ -48,10 +51,9 @@ class JointBlock(FusedBlock):
 
     def __init__(self, block: Any) -> None:
         super().__init__(block)
-        # The names of the arguments by which skip guidance (STG) turns this block's self-attention off, if it
-        # supports that.
+        # Skip guidance (STG) turns a block's self-attention off through these two arguments. Not every block supports that.
         self._perturbation = ("perturbation_mask", "all_perturbed") if block.perturbed_attn else ()
-        self._modulates_prompt = block.cross_attn_adaln
+        self._modulates_prompt = block.cross_attn_adaln  # whether AdaLN also applies to the attention to the prompt
 
     def forward(self: Any, **kwargs: Any) -> tuple[Tensor, Tensor]:
         # `temb*` are the timestep embeddings, which are added to the block's learned tables.
@@ -68,7 +70,7 @@ class JointBlock(FusedBlock):
     def _attend_alone(
         self, prefix: str, kwargs: Arguments, modulation: Modulation, rotation: Rotation, prompt_time: Tensor | None
     ) -> Residual:
-        """Let one stream, video or audio, attend to itself and to the prompt, with the shifts, scales and gates of `modulation`.
+        """Let one stream, video or audio, attend to itself and to the prompt, with the shifts, scales and gates in `modulation`.
 
         The names of the stream's layers and arguments begin with `prefix`.
         """

@@ -1,4 +1,8 @@
-"""Build the batch rows of one LTX-2 sampler step, and apply guidance to their predictions (see `stages/guided_step.py`)."""
+"""Build the batch rows of one LTX-2 sampler step, and apply guidance to their predictions (see `stages/guided_step.py`).
+
+A step runs the network once for each guidance pass, such as the positive and the negative prompt. Each pass is one row
+of the batch. The block cache holds what the transformer blocks computed in a pass, so that a later step can skip them.
+"""
 
 from collections.abc import Mapping
 from dataclasses import replace
@@ -17,12 +21,14 @@ class RunningStep(GuidedStep):
 
     def __init__(self, state: JointState, *, is_cached: bool) -> None:
         def start(stream: Stream, pinned: PinnedTokens | None, guidance: Guidance) -> StreamStep:
+            # `state.done` counts the finished sampler steps, so it is the index of this step.
             sampler = stream.start_step(sampling, state.done, pinned=pinned, generator=self._generator)
             return StreamStep(stream, sampler, guidance, partial(_guide, pinned))
 
         sampling = state.sampling
         self._state = state
-        # The inputs of each cached pass. A checkpoint stores these instead of the large results.
+        # The inputs of each pass in the block cache. The cached results are too large for a checkpoint, so a checkpoint
+        # stores these inputs, and a resumed request computes the results again.
         self._pass_inputs: dict[Pass, PassInputs] = dict(state.pass_inputs)
         self._generator = state.generator
         self._video = start(state.pictures, state.pinned, sampling.guidance)
@@ -37,13 +43,14 @@ class RunningStep(GuidedStep):
     def rows(self) -> list[Row]:
         """Return one batch row for each guidance pass."""
         rows = [row_of(self._state, kind, *self._query) for kind in self.passes]
-        # Each row gets its cached result, if it may be skipped, and is told whether to cache its own.
+        # `computed` is the cached result that the row may reuse. `remembers` tells the row to cache its new result.
         return [replace(row, computed=self.reusable_residuals(row.kind), remembers=self.stores_residual(row.kind)) for row in rows]
 
     def answer(self, predicted: Mapping[Pass, RowPrediction]) -> None:
         """Give the predictions to the samplers, and record the inputs of each newly cached pass."""
-        for kind, each in predicted.items():
-            if each.computed and each.computed is not self.block_cache.get(kind):
+        for kind, prediction in predicted.items():
+            # A pass that reused the cache returns the cached object itself. Any other object is a new result.
+            if prediction.computed and prediction.computed is not self.block_cache.get(kind):
                 self._pass_inputs[kind] = self._state.done, *self._query
         super().answer(predicted)
 

@@ -1,4 +1,8 @@
-"""Adapt ComfyUI's single files for MiniMax-H3 to the networks of diffusers and transformers: rename tensors, and reshape networks."""
+"""Load ComfyUI's single-file checkpoints of MiniMax-H3 into the networks of diffusers and transformers.
+
+The functions here are the hooks of a `FileAdapter`. Some change a network's layers to match the file, and others
+rename the file's tensors. The adapter fixes their signatures, so some arguments are unused.
+"""
 
 from pathlib import Path
 from typing import Any
@@ -13,9 +17,10 @@ from aiprod_components.architectures.modular.h3_pruned import prune
 from aiprod_components.errors import CheckpointError
 from aiprod_components.lora.layers import rename
 
-Tensors = dict[str, Any]  # lazy tensors by name
+Tensors = dict[str, Any]  # a file's tensors by name; each is read only when it is needed
 
-# The timestep table of a pruned file (see `h3_pruned.py`), and our name for it.
+# A "pruned" checkpoint is smaller, because it has low-rank modulation layers and looks its timestep embeddings up in a
+# table (see `h3_pruned.py`). These are the table's names in the file and in our network.
 FILE_TABLE_KEY = "adaln_t_table"
 NETWORK_TABLE_KEY = "time_embedder.table"
 USED_ENCODER_LAYERS = 50  # H3 uses the text encoder's hidden state after this many layers, without a final norm
@@ -31,14 +36,14 @@ VAE_NAMES = {
     r"\.ff\.w2\.": ".ff.net.2.",
 }
 LATENT_STATISTICS = ("latents_mean", "latents_std")  # tensors in ComfyUI's VAE files that diffusers has in the config
-BFLOAT16_TOLERANCE = 2**-8  # tolerance for latent statistics that were stored in BF16
+BFLOAT16_TOLERANCE = 2**-8  # how far a file's statistics may differ from the config's (relative), due to BF16 rounding
 
 
 def _prune_by_table(transformer: Any, shapes: Shapes) -> None:
     """Give the transformer the layers of a pruned checkpoint, if the file has a timestep table."""
-    table = shapes.get(FILE_TABLE_KEY, ())
-    if len(table) == 2 and table[0] > 1:
-        prune(transformer, points=table[0], rank=table[1])
+    table_shape = shapes.get(FILE_TABLE_KEY, ())  # (number of timesteps, size of each embedding)
+    if len(table_shape) == 2 and table_shape[0] > 1:
+        prune(transformer, points=table_shape[0], rank=table_shape[1])
 
 
 def _rename_table(transformer: Any, tensors: Tensors, file: Path) -> Tensors:
@@ -47,7 +52,10 @@ def _rename_table(transformer: Any, tensors: Tensors, file: Path) -> Tensors:
 
 
 def _stack_heads(transformer: Any, tensors: Tensors, file: Path) -> Tensors:
-    """Rename the timestep table, and reorder `qkv_proj` rows that are interleaved by head into all q, then all k, then all v."""
+    """Rename the timestep table, and reorder the rows of each `qkv_proj` weight.
+
+    The file has the rows head by head: q1 k1 v1 q2 k2 v2. The result has them in the order q1 q2 k1 k2 v1 v2.
+    """
     heads = transformer.config.num_attention_heads
     named = _rename_table(transformer, tensors, file)
     for key, tensor in named.items():

@@ -1,4 +1,8 @@
-"""Convert a problem document (RFC 9457) to a gRPC error: a status code, the document as the message, and google.rpc details."""
+"""Convert an API error to a gRPC error.
+
+A `Problem` is the error as the HTTP API sends it: a JSON "problem document" (RFC 9457). Over gRPC, the client gets a
+status code, that JSON as the status message, and structured google.rpc details.
+"""
 
 import json
 from dataclasses import replace
@@ -13,11 +17,12 @@ from aiprod_components.errors import VideoFailedError
 from deployments.api.proto.aiprod.v1.video_pb2 import Refusal
 from deployments.service.problems import Problem
 
-# Max characters of a status message. The trailers contain it twice, once in Base64, and clients accept 8 KiB of trailers.
+# Max characters of a status message. Clients accept 8 KiB of trailers (the metadata at the end of a response).
+# The trailers contain the message twice: as text, and in Base64 inside STATUS_TRAILER.
 MAX_DETAILS_LENGTH = 2700
-STATUS_TRAILER = "grpc-status-details-bin"
-ERROR_DOMAIN = "aiprod"
-MAX_NAME_LENGTH = 80  # max characters of a field's name, and of a request's id
+STATUS_TRAILER = "grpc-status-details-bin"  # the trailer that carries the google.rpc details
+ERROR_DOMAIN = "aiprod"  # names this service in google.rpc.ErrorInfo
+MAX_NAME_LENGTH = 80  # in an error, a field's name and a request's id are cut to this many characters
 
 # The gRPC status code for each HTTP status.
 STATUS_CODES = {
@@ -37,10 +42,10 @@ STATUS_CODES = {
 
 
 class EndedJobError(Exception):
-    """Reports that a call has waited for a job which then failed or was cancelled. The client gets `problem`.
+    """Reports that an RPC has waited for a job which then failed or was cancelled. The client gets `problem`.
 
-    `status` is the HTTP status for the same outcome. Metrics and spans record that status, so that a job whose prompt
-    was refused does not count as a server error.
+    `status` is the status that the HTTP API gives for the same outcome. Metrics and traces record `status`, so that a job
+    whose prompt was refused does not count as a server error.
     """
 
     def __init__(self, problem: Problem, *, status: int) -> None:

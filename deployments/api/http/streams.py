@@ -18,12 +18,14 @@ from deployments.service.videos import Event, VideoEvent
 
 
 class StreamResponse(StreamingResponse):
-    """Streams a video's pieces: `first`, which the caller has read already to learn the media type, and then `rest`.
+    """Streams a video's bytes, piece by piece.
 
+    `first` is the first piece, which the caller has already read to learn the media type. `rest` yields the other pieces.
     If reading a piece fails, the response is left unterminated, so that every client notices that the video is cut off.
     """
 
     def __init__(self, first: Piece, rest: AsyncGenerator[Piece, None]) -> None:
+        # The body is empty here, because `stream_response` sends it. `x-accel-buffering` tells nginx not to buffer the stream.
         super().__init__((), media_type=first.media_type, headers={"cache-control": "no-store", "x-accel-buffering": "no"})
         self._first = first
         self._rest = rest
@@ -33,9 +35,10 @@ class StreamResponse(StreamingResponse):
             await send({"type": "http.response.start", "status": self.status_code, "headers": self.raw_headers})
             piece: Piece | None = self._first
             while piece is not None:
-                # A large piece names a file instead of holding bytes. The front, our layer in Serve's proxy, sends that file.
-                named = {} if piece.file is None else {FILE_RANGE_KEY: piece.file}
-                await send({"type": "http.response.body", "body": piece.data, "more_body": True, **named})
+                # A large piece may point into a file instead of holding bytes. Our layer in Serve's proxy (`api/front/`)
+                # then reads those bytes and sends them.
+                file_range = {} if piece.file is None else {FILE_RANGE_KEY: piece.file}
+                await send({"type": "http.response.body", "body": piece.data, "more_body": True, **file_range})
                 try:
                     piece = await anext(rest, None)
                 except AiprodError:  # too late to send the error; the client gets it when it retries
@@ -49,10 +52,10 @@ async def event_stream(
     *,
     is_linked: bool,
 ) -> AsyncIterator[bytes]:
-    """Yield `first` and then `events` as server-sent events, with a comment as heartbeat while there are none.
+    """Yield `first` and then `events` as server-sent events. While no event comes, yield SSE comments as heartbeats.
 
-    `is_linked` says that the client uses a signed link, and so sees fewer fields of the video.
-    FastAPI's EventSourceResponse has heartbeats too, but under Ray Serve it can raise when a client hangs up.
+    `is_linked` says that the client is authorized by a signed link. Such a client sees fewer fields of the video.
+    FastAPI's EventSourceResponse has heartbeats too. It is not used, because under Ray Serve it can raise when a client hangs up.
     """
     async with aclosing(events), aclosing(with_heartbeats(events)) as rest:
         yield _format_event(first, is_linked=is_linked)

@@ -1,7 +1,7 @@
 """Classify a database driver's error: the disk is full, the database is unavailable, or the statement itself was refused.
 
-The drivers' exception classes do not tell: a missing table in SQLite is an OperationalError,
-and a read-only PostgreSQL gives an InternalError.
+The drivers' exception classes do not distinguish these cases. For example, a missing table in SQLite is an
+OperationalError, and a read-only PostgreSQL gives an InternalError. So this module reads error codes and messages.
 """
 
 import re
@@ -12,6 +12,7 @@ from sqlalchemy.exc import DBAPIError, InterfaceError, OperationalError
 
 from deployments.jobs.db.sqlite_space import SqliteSpace
 
+# The message of DatabaseReplacedError.
 REPLACED = (
     "the job database was removed or replaced while the server was running, so no job is accepted; "
     "the server's operator must put the database in its place, and restart the server"
@@ -23,8 +24,8 @@ POSTGRESQL_OUTAGES = (
     "25006",  # a read-only server, as after a failover
     "25P03",  # a transaction was idle for too long
     "25P04",  # a transaction took too long
-    "26000",  # a pooler has changed the connection between two statements
-    "42P05",  # likewise
+    "26000",  # a prepared statement is missing, because a connection pooler has switched the connection
+    "42P05",  # a prepared statement exists already, for the same reason
     "40",  # a conflict with another transaction
     "53",  # no memory, or too many connections
     "55P03",  # another process holds a lock
@@ -39,16 +40,17 @@ POSTGRESQL_NOT_YET = re.compile(r"the database system is|too many|connection slo
 SQLITE_LOCKS = (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED, sqlite3.SQLITE_PROTOCOL)
 SQLITE_DISK_ERRORS = (sqlite3.SQLITE_IOERR, sqlite3.SQLITE_CANTOPEN)
 SQLITE_OUTAGES = (*SQLITE_LOCKS, *SQLITE_DISK_ERRORS, sqlite3.SQLITE_READONLY)
+# Errors for a table, a column or a whole database that does not exist.
 POSTGRESQL_MISSING = ("42P01", "42703")  # undefined table; undefined column
 SQLITE_MISSING = re.compile("no such (table|column)")
 POSTGRESQL_DROPPED = re.compile(r'database ".*" does not exist')
-# Errors whose messages may quote users' data.
+# Errors whose messages may quote users' data, such as prompts. `redact_values` removes that data before it is logged.
 POSTGRESQL_QUOTING = ("22", "P0")  # SQLSTATE classes: an invalid value; a trigger's own message
-SQLITE_QUOTING = " with text "  # follows the name of a column that cannot be decoded
+SQLITE_QUOTING = " with text "  # when SQLite cannot decode a value, its message quotes the value after these words
 
 
 def is_full(error: DBAPIError, space: SqliteSpace | None) -> bool:
-    """Return whether the error means a full disk. `space` is None for PostgreSQL."""
+    """Return whether the error means a full disk. `space` watches the disk of a SQLite file, and is None for PostgreSQL."""
     if space is None:
         return getattr(error.orig, "sqlstate", None) == POSTGRESQL_FULL
     code = sqlite_code(error.orig)

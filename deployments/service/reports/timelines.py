@@ -1,6 +1,6 @@
 """Build a job's timeline, which says when each step waited and ran.
 
-Finished steps come from the receipts in the job's row, and the others from its dispatcher.
+Each finished step has a receipt in the job's database row. For the other steps, the job's dispatcher is asked.
 """
 
 import re
@@ -21,9 +21,9 @@ from deployments.service.auth import OPERATOR, Caller
 from deployments.service.documents.videos import Status
 from deployments.storage.stores import Storage
 
-SHORT_ID = re.compile(r"video_[0-9a-f]{1,31}")  # a prefix of a job's id
+SHORT_ID = re.compile(r"video_[0-9a-f]{1,31}")  # an abbreviated job id; a whole id has 32 hex digits
 
-# Asks the dispatchers for the steps of jobs, by the jobs' ids.
+# A function that takes job ids, and asks the dispatchers which steps they have sent to stages. It returns the steps by job id.
 FindSteps = Callable[[Sequence[str]], Awaitable[Mapping[str, Sequence[SentStep]]]]
 
 
@@ -34,10 +34,10 @@ class TimelineStep(TypedDict):
     stage: str
     state: Literal["waiting", "running", "done", "cached"]
     attempt: int
-    replica: Annotated[str | None, Field(description="Known once the step has its receipt.")]
-    at_seconds: Annotated[float, Field(description="From `queued_at` until its inputs were ready.")]
-    waited_seconds: Annotated[float, Field(description="Also between two sampler steps.")]
-    ran_seconds: Annotated[float, Field(description="On the device and on the host.")]
+    replica: Annotated[str | None, Field(description="The replica that ran the step. It is known once the step has finished.")]
+    at_seconds: Annotated[float, Field(description="The time from the job's `queued_at` until the step's inputs were ready.")]
+    waited_seconds: Annotated[float, Field(description="How long the step waited for a replica, including waits between sampler steps.")]
+    ran_seconds: Annotated[float, Field(description="How long the step ran, on the GPU and on the CPU together.")]
 
 
 class Timeline(TypedDict):
@@ -49,9 +49,9 @@ class Timeline(TypedDict):
     pipeline: str
     status: Status
     error: Annotated[str | None, Field(description="The code of a failed job's error.")]
-    queued_at: Annotated[float, Field(description="Its creation, or an operator's last retry.")]
-    seconds: Annotated[float, Field(description="From then until its end, or until now.")]
-    queue_seconds: Annotated[float, Field(description="From then until a dispatcher took it.")]
+    queued_at: Annotated[float, Field(description="When the job was created, or when an operator last retried it.")]
+    seconds: Annotated[float, Field(description="The time from `queued_at` until the job ended, or until now if it has not ended.")]
+    queue_seconds: Annotated[float, Field(description="The time from `queued_at` until a dispatcher claimed the job.")]
     steps: list[TimelineStep]
 
 
@@ -59,7 +59,7 @@ class TimelineList(TypedDict):
     """The timelines of running jobs, oldest first, followed by those of the jobs that ended most recently."""
 
     object: Literal["list"]
-    tenant: Annotated[str | None, Field(description="Whose jobs these are; null: all tenants'.")]
+    tenant: Annotated[str | None, Field(description="The tenant whose jobs are listed, or null if the list covers all tenants.")]
     data: list[Timeline]
 
 

@@ -1,4 +1,8 @@
-"""Measure the miniature's pipelines that take images or videos, by comparing each frame with the true render."""
+"""Measure the quality of the demo model (the miniature) in the pipelines that take images or videos as input.
+
+The model is trained on rendered scenes. So each test scene can be rendered too, and the generated frames are compared
+with that true clip.
+"""
 
 from statistics import fmean, median, median_high
 
@@ -31,12 +35,16 @@ from aiprod_components.media.output.encode import encode_mp4
 from aiprod_components.tensors import Frames
 from aiprod_components.values import Footage, InputImage, VideoShape
 
-KEYFRAMES = (0, 16, 32)  # indices of the given frames; frame 0 replaces a latent frame, and the others are appended as tokens
-EDGE_TOLERANCE = 2  # in pixels at 128x128; that is one pixel in stage 1, which follows the edges
+# Indices of the frames that the model is given. Frame 0 is a special case: its latent replaces the video's first latent
+# frame, whereas later keyframes are appended as extra tokens.
+KEYFRAMES = (0, 16, 32)
+# How many pixels a generated edge may lie from the true edge, at 128x128. Stage 1 follows the edges at half that
+# resolution, so this is one of its pixels.
+EDGE_TOLERANCE = 2
 MIN_MOVING_SPEED = 0.1  # min speed of a moving object, in pixels per frame
 LONG_VIDEO_FRAMES = 81  # frames of a video that is too long for one pass, and is generated in three chunks
 LONG_MOTIONS = ("stays still", "spins", "orbits", "bounces")  # motions that keep an object in the frame for five seconds
-# The kinds of scene on which optical flow is measured, by their name in the report.
+# The kinds of scene on which optical flow is measured, by their label in the results. 1.0 means "in every scene".
 FLOW_MIXES = {
     "plain ground": SceneMix(),
     "patterns": SceneMix(patterns=1.0),
@@ -45,12 +53,15 @@ FLOW_MIXES = {
 
 
 def measure_keyframes(examiner: Examiner, *, count: int) -> tuple[Metrics, list[JudgedVideo]]:
-    """Generate videos from three true frames and the caption. Measure their PSNR at and between those frames, and their smoothness."""
+    """Generate `count` videos, each from a caption and three true frames.
+
+    Measure the PSNR at those keyframes, the PSNR between them, and the videos' smoothness.
+    """
     clip_metrics, samples = list[Metrics](), list[JudgedVideo]()
     for index, scene in enumerate(held_out_scenes(count)):
         truth = render_clips([scene], num_frames=NUM_FRAMES, size=SIZE)[0]
         given = [{"picture": InputImage(encode_png(truth[frame])), "frame": frame} for frame in KEYFRAMES]
-        sample = examiner.ask(scene, index, keyframes=given)
+        sample = examiner.ask(scene, index, keyframes=given)  # generates and judges the video; `index` is the seed
         samples.append(sample)
         frame_psnrs = [frames_psnr(sample.frames[frame : frame + 1], truth[frame : frame + 1]) for frame in range(NUM_FRAMES)]
         at_keyframes = [frame_psnrs[frame] for frame in KEYFRAMES[1:]]
@@ -64,13 +75,14 @@ def measure_keyframes(examiner: Examiner, *, count: int) -> tuple[Metrics, list[
                 "largest_step": max(_frame_differences(sample.frames)) / max(*_frame_differences(truth), 1e-3),
             }
         )
+    # Each metric is averaged over the clips, except the two that are given another function here.
     return average(clip_metrics, lowest_at_a_keyframe=min, largest_step=median_high), samples
 
 
 def measure_canny(examiner: Examiner, *, count: int) -> tuple[Metrics, list[JudgedVideo]]:
-    """Generate videos from a held-out clip's edges and caption. Measure whether they have those edges and the stated colours.
+    """Generate videos from a held-out clip's edges and caption. Measure whether they have those edges and the caption's colours.
 
-    Videos of the same prompts and seeds without the reference are measured for comparison.
+    For comparison, videos with the same prompts and seeds are also generated without the edges.
     """
     clips, samples = list[Metrics](), list[JudgedVideo]()
     for index, scene in enumerate(held_out_scenes(count)):

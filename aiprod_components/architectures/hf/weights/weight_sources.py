@@ -1,8 +1,11 @@
-"""Open a part's weight files lazily: build its network without weights, and pair each weight with the stored tensor that will fill it.
+"""Open a network's weight files lazily, so that its weights can be read one at a time.
 
-This lets `conversion.py` convert one weight at a time, whereas the libraries' own loaders convert all at once. Those
-loaders are still used for files that need more than renaming, and to explain what is wrong with files that do not
-fit. A part is one component of a model folder, such as `transformer`.
+The network is built without weights, and each weight is paired with the stored tensor that will fill it.
+`conversion.py` then reads and converts the weights one by one. The loaders of diffusers and transformers convert all
+weights at once. Those loaders are still used in two cases: when a file's tensors need more than renaming, and to
+explain why a file does not fit the network.
+
+A part is one component of a model folder, such as `transformer`.
 """
 
 import logging
@@ -33,13 +36,16 @@ class Extension(Protocol):
     """Extra linear layers that a checkpoint has, but the network's class lacks."""
 
     def fit(self, network: nn.Module, stored: Mapping[str, T]) -> dict[str, T]:
-        """Add the layers to a network without weights, and return the tensors to load under its names. Raises CheckpointError."""
+        """Add the layers to `network`, which has no weights yet. Raises CheckpointError.
+
+        Return the checkpoint's tensors (`stored`) under the names that the network uses.
+        """
         ...
 
 
 @dataclass(frozen=True)
 class LazyNetwork:
-    """A network whose weights are not read yet. `tensors` has the lazy source of each, by name."""
+    """A network whose weights are not read yet. `tensors` maps a weight's name to the stored tensor that will fill it."""
 
     network: nn.Module
     tensors: Mapping[str, LazyTensor]
@@ -50,7 +56,8 @@ def open_network(
 ) -> LazyNetwork:
     """Open the network in the folder `part`. Raises CheckpointError.
 
-    `kind` is its library and class name. If `used_submodule` names a submodule, only that submodule's weights must be complete.
+    `kind` is the network's library and class name, such as `("diffusers", "AutoencoderKL")`.
+    If `used_submodule` names a submodule, only that submodule's weights must be complete.
     """
     tensors = {key: tensor for file in weight_files(part) for key, tensor in open_lazily(open_weights(file)).items()}
     if kind[0] == "transformers":
@@ -58,6 +65,7 @@ def open_network(
     network = build_empty(part, kind, dtype=dtype)
     if extension is not None:
         tensors = extension.fit(network, tensors)
+    # If the tensors' names or shapes do not match the network, fall back to diffusers' own loader.
     return _match_by_names(tensors, network, dtype=dtype) or as_lazy_network(
         load_network(part, kind, dtype=dtype, used_submodule=used_submodule)
     )
