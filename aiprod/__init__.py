@@ -28,7 +28,7 @@ if TYPE_CHECKING:
         UnknownModelError,
     )
 
-limit_default_threads()  # must run before anything imports torch
+limit_default_threads()  # limits torch's threads to the usable cores, so it must run before anything imports torch
 
 __all__ = [
     "AiprodError",
@@ -45,11 +45,13 @@ __all__ = [
     "VideoSettings",
 ]
 
-# The modules that define the public names. They are imported on first use, because `aiprod --help` imports this package too.
+# The modules that define the public names. They are imported on first use, so that `aiprod --help`, which imports this
+# package too, starts quickly.
 _MODULES = ("aiprod_components.errors", "aiprod_client.settings", "aiprod_client.video", "aiprod.local.generator")
 
 
 def __getattr__(name: str) -> Any:
+    """Return a public name from the first module in `_MODULES` that has it."""
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     return next(getattr(module, name) for module in map(import_module, _MODULES) if hasattr(module, name))

@@ -1,7 +1,8 @@
 """Erase a tenant, or some of its end users, from the database and the artifact store.
 
-The server may add data meanwhile, so an erasure repeats its search until it finds nothing. A record that points to
-other data is deleted after that data, so an interrupted erasure can simply be run again.
+The server may add data meanwhile, so an erasure repeats its search until it finds nothing.
+Data is deleted before the record that points to it, for example a file before its database row. So an interrupted
+erasure can simply be run again, and still finds what is left.
 """
 
 import hashlib
@@ -32,10 +33,10 @@ class FoundData:
     jobs: list[str]  # job ids, the newest first
     files: list[str]  # file ids
     webhooks: int  # the number of webhook events
-    derived: int = 0  # how many of `jobs` do not name the end user, but were made from a job that does
-    batches: list[str] = field(default_factory=list[str])  # batch ids
-    lines: FoundLines = field(default_factory=FoundLines)  # single lines of batches that are otherwise kept
-    shared_files: list[str] = field(default_factory=list[str])  # files that are kept, since other requests use them too
+    derived: int = 0  # how many of `jobs` are included only because they were made from an end user's job, such as remixes
+    batches: list[str] = field(default_factory=list[str])  # ids of the batches to erase entirely
+    lines: FoundLines = field(default_factory=FoundLines)  # the end users' requests and results within batches that stay
+    shared_files: list[str] = field(default_factory=list[str])  # ids of files that stay, since other requests use them too
 
     @property
     def is_empty(self) -> bool:
@@ -50,9 +51,9 @@ class Erasure:
         self._tenant = tenant
         self._users = frozenset(users)
         self._traces = TenantRecords(storage.database, tenant)  # database queries for the tenant's data; unrelated to tracing
-        self._known = KnownNames(storage.database, tenant)
-        self._lines = LineEraser(storage, tenant)
-        self._eraser = Eraser(storage)
+        self._known = KnownNames(storage.database, tenant)  # tells which tenants and end users occur in the database
+        self._lines = LineEraser(storage, tenant)  # erases single lines of batches
+        self._eraser = Eraser(storage)  # erases jobs with their files and results
         self._job_ids: set[str] = set()  # all jobs found so far, including deleted ones
 
     def survey(self) -> FoundData:
@@ -62,7 +63,7 @@ class Erasure:
         """
         Pairing(self._storage.database, self._storage.artifacts).check()  # with the wrong store, the rows would go and the files stay
         found = self._find()
-        if not self._known.has("tenant", self._tenant):  # such as `local`, in a data folder that is not the server's
+        if not self._known.has("tenant", self._tenant):  # the name is wrong, or this is not the server's database
             way_out = "run this with the server's --config and AIPROD_DATA"
             raise InvalidRequestError(f"the database has nothing of tenant {shown(self._tenant)}; {way_out}", field="tenant")
         for user in sorted(self._users - found.lines.users):

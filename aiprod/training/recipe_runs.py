@@ -1,6 +1,8 @@
-"""Prepare the folders for running one of the miniature's recipes.
+"""Prepare the folders of a training run for the miniature (the demo model).
 
-A run backs up the weights that it replaces, and refuses to resume from the checkpoints of another recipe.
+A recipe holds the settings for training one network or LoRA. A run has two folders: the run's folder for its log and
+checkpoints, and the output folder with the model's weights. A run backs up the weights that it replaces, and refuses to
+resume from the checkpoints of another recipe.
 """
 
 import json
@@ -17,14 +19,14 @@ DEFAULT_OUTPUT = Path("runs/miniature-weights")
 SETTINGS = "settings.json"  # the file in a run's folder that records its recipe
 RELATIVE_OUTPUT_KEY = "output_from_here"  # key in settings.json: the output's path, relative to the run's folder
 BACKUP_FOLDER = "before"  # subfolder with a backup of the weights that the run replaces
-# Recipe fields that may differ when a run resumes, and are not recorded.
+# Recipe fields that depend on the machine. They are not recorded, so they may differ when a run resumes.
 MACHINE_FIELDS = ("device", "threads", "precision", "checkpointing", "offloaded", "cache")
 
 
 def default_output() -> Path:
     """Return the default output folder.
 
-    On first use it is created as a copy of the installed weights, and later recipes build on it.
+    On first use, the folder is created as a copy of the installed weights. Later runs continue from the weights in it.
     """
     if not DEFAULT_OUTPUT.exists():
         DEFAULT_OUTPUT.parent.mkdir(exist_ok=True)
@@ -34,21 +36,24 @@ def default_output() -> Path:
 
 
 def begin_run(settings: dict[str, Any], *, folder: Path, output: Path, step: int) -> None:
-    """Record a run's settings in `folder`, and back up the weights that it will replace. `step` is its last saved step, or 0.
+    """Record a run's settings in `folder`, and back up the weights in `output` that the run will replace.
+
+    `step` is the training step of the run's last checkpoint, or 0 for a new run.
 
     Raises InvalidRequestError if the folder holds a run with another recipe or another output folder.
     """
-    if (folder / "recipe.yaml").is_file():
+    if (folder / "recipe.yaml").is_file():  # only fine-tuning and pretraining write this file
         raise InvalidRequestError(f"{folder} is the run of a LoRA or a new model; name another --folder", field="folder")
+    # Refuse to overwrite a user's files with these `names`. Any of the `marks` shows that the folder belongs to a run.
     check_folder(folder, names=("log.jsonl", BACKUP_FOLDER), marks=(SETTINGS, "checkpoint.pt"), field="folder")
     current = {name: value for name, value in settings.items() if name not in MACHINE_FIELDS} | {"output": str(output.resolve())}
     relative_output = os.path.relpath(output.resolve(), folder.resolve())
     if step and (folder / SETTINGS).is_file():
         recorded = json.loads((folder / SETTINGS).read_bytes())
-        # Another output path is accepted if the whole project was copied, or if the weights were moved.
+        # The output path may differ in two cases: both folders were copied or moved together, or the recorded path is gone.
         if recorded.get(RELATIVE_OUTPUT_KEY) == relative_output or not Path(recorded["output"]).exists():
             recorded["output"] = current["output"]
-        # The schedule may change as long as steps are left.
+        # The schedule may change, as long as the new schedule has more steps than the run has taken.
         changeable = ("schedule",) if step < settings["schedule"]["steps"] else ()
         changed = (name for name in current if name not in changeable and recorded.get(name, current[name]) != current[name])
         if name := next(changed, None):

@@ -14,12 +14,12 @@ MODERATOR = "moderator"
 
 
 class Check(Call[Any]):
-    """A call to the moderator. The operator asks for it, not the client, so it adds nothing to a job's cost."""
+    """A call to the moderator. It adds nothing to a job's cost, because the client did not ask for the check."""
 
     stage: ClassVar[str] = MODERATOR
 
     def work(self, grid: LatentGrid) -> Work:
-        return Work(0, 0, 0)
+        return Work(0, 0, 0)  # no network passes, no tokens, no output bytes
 
 
 @dataclass(frozen=True)
@@ -36,6 +36,6 @@ class CheckRequest(Check):
 
 @dataclass(frozen=True)
 class CheckFrames(Check):
-    """Check frames of a file that the server has made, and return the file."""
+    """Check frames of a generated video or image. The call returns `file` unchanged."""
 
-    file: Input[Any]
+    file: Input[Any]  # the result of the step that made the video or image

@@ -7,16 +7,20 @@ from torch import Tensor, nn
 
 
 class QuantizedLinear(nn.Linear):
-    """A linear layer whose weight is stored as quantized codes with one scale per row, and dequantized for each call."""
+    """A linear layer that stores its weight quantized, and dequantizes the weight in each forward pass.
+
+    `weight` holds the quantized values, called codes. `scale` holds one factor for each row of the weight.
+    """
 
     scale: Tensor
 
     def __init__(self, layer: nn.Linear, *, codes: Tensor) -> None:
-        """Take the sizes and the bias of `layer`. `codes` is an empty quantized weight on the meta device.
+        """Create a replacement for `layer`, with the same sizes and the same bias.
 
-        The scales are created on the meta device too. Both get their values when the checkpoint is loaded.
+        `codes` is a placeholder for the quantized weight, on the meta device. The scales are created on the
+        meta device too. Both get their values when the checkpoint is loaded.
         """
-        nn.Module.__init__(self)
+        nn.Module.__init__(self)  # skips nn.Linear's constructor, which would allocate an unquantized weight
         self.in_features = layer.in_features
         self.out_features = layer.out_features
         self._dtype = layer.weight.dtype
@@ -26,7 +30,10 @@ class QuantizedLinear(nn.Linear):
         self.train(layer.training)
 
     def dequantize(self, dtype: torch.dtype) -> Float[Tensor, "M K"]:
-        """Return the dequantized weight on the device of its codes. Scales may be elsewhere: offloading leaves buffers on the GPU."""
+        """Return the dequantized weight, on the device of the codes.
+
+        The scales may be on another device, because offloading moves parameters to RAM but leaves buffers on the GPU.
+        """
         raise NotImplementedError
 
     def forward(self, input: Tensor) -> Tensor:

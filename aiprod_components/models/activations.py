@@ -1,7 +1,8 @@
-"""Estimate the GPU memory that AIPROD's backbone saves for the backward pass, in bytes per token and per channel of its width.
+"""Estimate the GPU memory of the activations that AIPROD's backbone saves for the backward pass.
 
-The figures were counted on the meta device, and a test compares them with real training steps. bfloat16 needs only about
-a third less than float32, because the residual stream and the norms stay in float32.
+All figures are bytes per token and channel: multiply them by the number of tokens and by the backbone's width.
+They were counted on the meta device, and a test compares them with real training steps.
+bfloat16 needs only about a third less than float32, because the residual stream and the norms stay in float32.
 """
 
 from collections.abc import Mapping
@@ -18,11 +19,11 @@ class Activations(NamedTuple):
     attention: float  # by one attention block
     convolution: float  # by one convolution block
     outside_blocks: float  # outside the blocks, at the peak of memory
-    outside_blocks_recomputed: float  # the same with gradient checkpointing
+    outside_blocks_recomputed: float  # like `outside_blocks`, but with gradient checkpointing
 
 
-# The figures if all tokens share one noise level, keyed by precision and by whether the weights are trained. A frozen
-# layer does not save its input.
+# The figures if all tokens share one noise level. The key is (precision, whether the weights are trained).
+# Frozen weights mostly need less, because a frozen layer does not save its input.
 WITH_ONE_NOISE_LEVEL: Mapping[tuple[str, bool], Activations] = {
     ("float32", True): Activations(136, 84, 32, 13),
     ("float32", False): Activations(110, 69, 28, 24),
@@ -41,10 +42,11 @@ WITH_LEVEL_PER_TOKEN: Mapping[tuple[str, bool], Activations] = {
 def activation_bytes(config: BackboneConfig, precision: str, *, is_trained: bool, checkpointing: bool, levels: float) -> float:
     """Return the peak bytes of a whole pass, per token and channel.
 
-    `levels` is the number of distinct noise levels divided by the number of tokens. It interpolates between the two tables.
+    `levels` is the number of distinct noise levels divided by the number of tokens. Near 0, the figures of
+    WITH_ONE_NOISE_LEVEL apply, and at 1 those of WITH_LEVEL_PER_TOKEN. In between, the figures are interpolated.
     """
     pairs = zip(WITH_ONE_NOISE_LEVEL[precision, is_trained], WITH_LEVEL_PER_TOKEN[precision, is_trained], strict=True)
-    saved = Activations(*(shared + levels * (own - shared) for shared, own in pairs))
+    saved = Activations(*(one_level + levels * (per_token - one_level) for one_level, per_token in pairs))
     if checkpointing:
         blocks = config.attention_blocks + config.convolution_blocks
         return BLOCK_INPUT_BYTES * blocks + saved.attention + saved.outside_blocks_recomputed

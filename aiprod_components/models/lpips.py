@@ -23,11 +23,16 @@ DEVIATION = (0.229, 0.224, 0.225)
 
 
 class LPIPS(nn.Module):
-    """The LPIPS network. `features` is torchvision's AlexNet, and `weights` scale the channels of each compared layer."""
+    """The LPIPS network, which compares AlexNet's activations for two images.
+
+    `features` has AlexNet's convolutional layers, numbered as in torchvision. `weights` has a learned factor for each
+    channel of each compared layer.
+    """
 
     def __init__(self) -> None:
         super().__init__()
         self.features = nn.Sequential(
+            # One line for each of AlexNet's five convolutions, with the layers that follow it.
             *(nn.Conv2d(3, 64, 11, stride=4, padding=2), nn.ReLU(), nn.MaxPool2d(3, 2)),
             *(nn.Conv2d(64, 192, 5, padding=2), nn.ReLU(), nn.MaxPool2d(3, 2)),
             *(nn.Conv2d(192, 384, 3, padding=1), nn.ReLU()),
@@ -45,8 +50,8 @@ class LPIPS(nn.Module):
         for index, layer in enumerate(self.features):
             activations = [layer(images) for images in activations]
             if index in COMPARED_LAYERS:
-                a, b = (nn.functional.normalize(images, dim=1, eps=1e-4) for images in activations)
-                weighted = (a - b).square() * self.weights[COMPARED_LAYERS.index(index)][:, None, None]
+                of_one, of_other = (nn.functional.normalize(images, dim=1, eps=1e-4) for images in activations)
+                weighted = (of_one - of_other).square() * self.weights[COMPARED_LAYERS.index(index)][:, None, None]
                 distance = distance + weighted.sum(dim=1).mean(dim=(1, 2))
         return distance
 

@@ -34,11 +34,17 @@ class Scorer(Protocol):
 
 
 class Reward:
-    """The reward stage. It scores with VideoReward if the family names its folder, else with the family's own `reward` network."""
+    """The reward stage.
+
+    If `family.reward` names a folder, the scorer is the published model VideoReward, loaded from that folder.
+    Otherwise the scorer is the family's own network named `reward`.
+    """
 
     def __init__(self, family: Family, *, device: torch.device) -> None:
+        # Drafts are decoded for scoring only, so they get no watermark. The full VAE decodes them, not the tiny decoder.
         self._decoder: VideoDecoder = make_stage("vae_decoder", replace(family, watermark=None, tiny_decoder=None), device=device)
         self._scorer: Scorer = (
+            # The first "reward" names the stage, and the second names the network.
             cast(RewardHead, load_shared(family, "reward", "reward", device=device))
             if family.reward is None
             else VideoReward(family.reward, device=device)
@@ -50,7 +56,7 @@ class Reward:
 
     @torch.inference_mode()
     def run(self, call: ChooseByReward, progress: Progress) -> Latents:
-        """Return the draft with the highest score. Drafts that already have a score keep it."""
+        """Return the draft with the highest score. A draft that an earlier call has scored is not scored again."""
         drafts = cast(tuple[Latents, ...], call.drafts)
         scored = [draft for draft in drafts if draft.score is not None]
         unscored = [draft for draft in drafts if draft.score is None]

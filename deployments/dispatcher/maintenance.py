@@ -1,4 +1,7 @@
-"""Run a dispatcher's periodic background work: delete expired data, deliver webhooks, and publish pending work for autoscaling."""
+"""Run a dispatcher's periodic background tasks.
+
+The tasks requeue abandoned jobs, delete expired data, deliver webhooks, and tell autoscaling how much work is pending.
+"""
 
 import asyncio
 import time
@@ -24,10 +27,11 @@ from deployments.telemetry.logs import logger
 REAP_SECONDS = 2.0  # take back jobs whose leases have expired
 SWEEP_SECONDS = 30.0  # delete expired data, and fail jobs that no dispatcher can run
 DELIVERY_SECONDS = 1.0  # deliver webhooks
-CLEARING_SECONDS = 3600.0  # delete orphaned files
+CLEARING_SECONDS = 3600.0  # delete files that no database row refers to
 PUBLISHING_SECONDS = 1.0  # publish the pending work for autoscaling
-# Publishing reads the whole queue. So it pauses for PUBLISHING_PAUSE_FACTOR times as long as it took, but for
-# MAX_PUBLISHING_PAUSE_SECONDS at most. That limit is well below `stale_seconds`, after which autoscaling ignores a record.
+# To publish the pending work, a dispatcher reads the whole job queue, which is slow if the queue is long. So the pause
+# afterwards is PUBLISHING_PAUSE_FACTOR times the duration of the publishing, up to MAX_PUBLISHING_PAUSE_SECONDS.
+# That maximum is well below the autoscaling setting `stale_seconds`, the age at which published figures are ignored.
 PUBLISHING_PAUSE_FACTOR = 30
 MAX_PUBLISHING_PAUSE_SECONDS = 6.0
 DELIVERY_RETENTION_SECONDS = 7 * 86_400.0  # how long the records of webhook deliveries are stored
@@ -38,7 +42,7 @@ PeriodicTask = tuple[Callable[[], Awaitable[object]], float]  # a periodic task,
 
 
 class Maintenance:
-    """Holds the periodic tasks. Every dispatcher runs them, so finding something already deleted is no error."""
+    """Holds the periodic tasks. All dispatchers run the same tasks, so a task may find that its work is already done."""
 
     def __init__(self, args: ApiArgs, storage: Storage, telemetry: DispatcherTelemetry, *, cluster: Cluster, stages: KnownStages) -> None:
         self._args = args
@@ -50,10 +54,12 @@ class Maintenance:
         self._stranded = StrandedJobs(storage, configured=families)
         self._deliverer = WebhookDeliverer(storage.outbox, Outgoing(args.outgoing), storage.webhook_secret, telemetry.delivered)
         self._publisher = LiveWorkPublisher(storage.live, families, cluster.publish_work)
-        self._publishing = ThreadPoolExecutor(1, "live-work")  # a dedicated thread: it blocks while Ray's head is down
+        # Publishing has its own thread, because it blocks while Ray's head is down.
+        self._publishing = ThreadPoolExecutor(1, "live-work")
         self._had_database_outage = False  # whether the last `reap` failed to reach the database
+        # The dispatcher keeps these two attributes up to date.
         self.config = DispatcherConfig()
-        self.is_draining = False
+        self.is_draining = False  # whether `aiprod drain` has told the dispatcher to claim no more jobs
 
     @property
     def rounds(self) -> tuple[PeriodicTask, ...]:

@@ -24,8 +24,9 @@ from deployments.messages.orders import CachedStep, Order
 # Ray's errors for a replica or result that is gone.
 REPLICA_LOST = (RayActorError, ObjectLostError, NodeDiedError, WorkerCrashedError, ReplicaUnavailableError)
 NODE_ENDED = "node was terminated expectedly"  # text in Ray's error for a node that got SIGTERM; Ray gives no other sign
-MAX_SENT_BYTES = 1_000_000_000  # max total size of the uploads in one plan's unfinished calls
-STOP_SECONDS = 30.0  # time that cancelled stages get to end their current step
+# Each call carries its own copy of its uploads. This constant limits the copies' total size in one plan's unfinished calls.
+MAX_SENT_BYTES = 1_000_000_000
+STOP_SECONDS = 30.0  # how long to wait for the stages to stop after their calls were cancelled
 
 
 def order_without_job(step: Step) -> Order:
@@ -34,7 +35,10 @@ def order_without_job(step: Step) -> Order:
 
 
 async def admit_at_once(stage_id: str, cost: float) -> Callable[[], None]:
-    """Admit a call without waiting. Batch jobs use `BatchGates.enter` instead."""
+    """Let a call be sent without waiting, and return a callback for the call's end that does nothing.
+
+    This is the default for `admit` in `run_plan`. The jobs of a batch use `BatchGates.enter` instead, which may wait.
+    """
     return lambda: None
 
 
@@ -50,19 +54,19 @@ async def run_plan(
 ) -> Sealed:
     """Run a plan on Ray Serve, whose router chooses a replica for each call.
 
-    `handles` are the stages' Serve handles, keyed by `Step.stage_id` (the stage's name, prefixed by its family if that
-    is not the plan's). `cached` has the results that already exist, by step name.
+    `handles` are the stages' Serve handles, keyed by `Step.stage_id`. That is `denoiser` for a stage of the plan's own
+    family, and `flux.denoiser` for a stage of another family. `cached` has the results that already exist, by step name.
 
     The callbacks, in the order in which a step meets them:
     - `admit(deployment, cost)` is awaited before the step is sent. It returns a function to call when the call has ended.
     - `order(step)` builds the message for the stage.
     - `on_ended(step)` is called when the call has ended, even if the stage raised an error.
-    - `on_result(step, result)` gets the results of the output step and of side steps such as moderation checks, before
-      any step that waits for them begins. If it raises, the plan ends.
+    - `on_result(step, result)` gets the results of the output step and of side steps such as moderation checks.
+      Steps that wait for such a result begin only after the callback has returned. If the callback raises, the plan ends.
 
-    Raises what a stage raised, and ReplicaLostError when any call has lost its replica.
+    Raises the error that a stage raised, or ReplicaLostError when any call has lost its replica.
     Raises NotReadyError when a stage is full or not deployed, or its node was drained.
-    If it ends early, also by cancellation, it first waits until all stages have stopped.
+    After an error or a cancellation, this function cancels the running calls, and waits up to STOP_SECONDS for them to end.
     """
     # By step name. Most values are Serve responses: references into the object store, which are passed on without being fetched.
     results: dict[str, Any] = dict(cached or {})

@@ -1,8 +1,9 @@
-"""Cancel or retry the jobs that match an operator's filters, one page per call.
+"""Cancel or retry all jobs that match an operator's filters.
 
-Pages go from the newest job to the oldest, for two reasons. The pages come to an end even while new jobs arrive, or
-retried jobs fail again. And running jobs, the oldest, are cancelled last, so their slots do not go to queued jobs that
-are about to be cancelled too.
+Each call changes one page of jobs, and returns a cursor for the next page. The newest jobs come first, for two reasons:
+- The paging ends even while new jobs arrive, or retried jobs fail again.
+- Running jobs are the oldest, so they are cancelled last. Otherwise dispatchers would replace them with queued jobs
+  that are about to be cancelled too.
 
 Each transaction changes the jobs of one tenant, and records them in the audit log.
 """
@@ -24,21 +25,24 @@ from deployments.jobs.selection import Selection, error_code, is_live
 from deployments.jobs.store import JobStore
 from deployments.jobs.tables import batches, is_failed, is_unfinished_batch, jobs
 
-AT_ONCE = 500  # jobs per call
+AT_ONCE = 500  # jobs per page
 
 Change = Callable[[Collection[str]], list[Job]]  # cancels or retries the jobs with these ids, and returns the changed jobs
 
 
 @dataclass(frozen=True)
 class Outcome:
-    """Holds the jobs that a call has changed, and the cursor (`after`) for the next call if more remain."""
+    """The result of changing one page of jobs."""
 
-    jobs: list[Job]
-    next_after: str | None
+    jobs: list[Job]  # the jobs that were changed
+    next_after: str | None  # the cursor to pass as `after` in the next call; None if no jobs remain
 
 
 class BulkChanges:
-    """Cancels and retries the jobs of any tenant. Each parameter `act` is the id of the audit log entry that records the change."""
+    """Cancels and retries the jobs of any tenant.
+
+    Several methods take `act`, the id of an entry in the audit log. They add the ids of what they change to that entry.
+    """
 
     def __init__(self, database: Database, store: JobStore, batch_store: BatchStore) -> None:
         self._database = database
@@ -54,12 +58,12 @@ class BulkChanges:
         return self._find_jobs(_retryable(selection))
 
     def check_cursor(self, after: str) -> None:
-        """Raise NotFoundError unless `after` is a job id that a page can continue after."""
+        """Raise NotFoundError unless `after` is a valid cursor. A cursor is the id of a page's last job."""
         with self._database.read() as connection:
             find_cursor(connection, jobs, tenant=None, id=after)
 
     def cancel_batches(self, selection: Selection, act: str) -> list[str]:
-        """Cancel the batches that the selection covers, which would otherwise create new jobs. Return their ids."""
+        """Cancel the selected batches, so that they create no more jobs. Return their ids."""
 
         def stop(batch_id: str) -> None:
             with self._database.write():

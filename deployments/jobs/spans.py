@@ -12,8 +12,12 @@ LOST = "lost"  # outcome of an attempt whose job another dispatcher has taken ov
 
 
 def record_job(job: Job) -> None:
-    """Record the span of an ended job, from its creation to its end. Cancelling a job twice records the same span twice."""
-    context = job_context(job.traceparent, job.id)
+    """Record the span of an ended job, from its creation to its end.
+
+    Cancelling a job twice calls this twice. Both calls record the same span, with the same id.
+    """
+    context = job_context(job.traceparent, job.id)  # the trace id and span id of the job's own span
+    # `is_recorded` tells whether the trace is sampled and exported, not whether the span was already recorded.
     if context is None or not is_recorded(context) or job.completed_at is None:
         return
     attributes = {

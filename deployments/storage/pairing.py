@@ -1,7 +1,10 @@
 """Make sure that the artifact store and the job database belong together.
 
-Both record the database's identity, a random id: the database in a row, and the store in the file MARKER. Either side may lack the
-identity, as after an upgrade or an incomplete copy. Then the pair is accepted if the store has one of the database's newest files.
+A server with the wrong store could delete files of another database. So each database has a random id, called its
+identity here. The id is recorded twice: in a row of the database, and in the store's marker file, `aiprod-database`.
+
+Either record may be missing, for example after an upgrade or an incomplete copy. Then the pair is accepted if the store
+has one of the newest files that the database lists.
 """
 
 import secrets
@@ -19,7 +22,8 @@ from deployments.storage.artifacts import MARKER, ArtifactStore, batch_file_key,
 PROBED_FILES = 10  # how many of the newest videos, and of the newest uploads, are looked for in the store
 STORE_ERRORS = (StorageFullError, StoreRefusedError, StoreUnavailableError)
 
-# Inserts an identity unless the database has one, and returns the identity that the database has afterwards.
+# Inserts an identity, and returns the identity that the database has afterwards. If the database already has one, the
+# update sets `name` to its current value, so nothing changes.
 ADD_IDENTITY = Upsert(database_identity, lambda new: {"name": database_identity.c.name}, returning=(database_identity.c.name,))
 _is_unexpired = or_(jobs.c.expires_at.is_(None), jobs.c.expires_at > Clock())
 # Selects the output records of the newest completed videos that have not expired.
@@ -38,27 +42,31 @@ class Pairing:
         self._artifacts = artifacts
 
     def start(self, *, adopt_command: str) -> None:
-        """Give the database and the store the same identity. From then on, the database detects if it is replaced.
+        """Give the database and the store the same identity, when a server starts.
 
-        Raises ConfigError if they do not belong together; its message suggests `adopt_command`.
-        At the very first start, an error of the store is raised too.
+        The identity is also set in `Database.identity`, so that the server notices if its database is replaced later.
+
+        Raises ConfigError if the two do not belong together. The message suggests `adopt_command`, which pairs them anyway.
+        If the store cannot be read and the database has no identity yet, the store's error is raised.
         """
         try:
-            store_identity = self._read_marker()  # read first, because a process that starts at the same time writes the marker last
+            # Another process may be starting too, and it writes the database first and the marker last. Reading in the
+            # opposite order ensures that we never see its marker without its database row.
+            store_identity = self._read_marker()
         except STORE_ERRORS:
             self._database.identity = self._database.read_identity()
             if self._database.identity is None:
                 raise
             return  # jobs can be listed and queued without the store
-        own = self._database.read_identity()
-        if error := self._find_error(own, store_identity):
+        database_id = self._database.read_identity()
+        if error := self._find_error(database_id, store_identity):
             raise ConfigError(
                 f"{error}; restore the one that is missing, or correct `database` and `artifacts`: each database needs a folder or "
                 f"prefix of its own. To go on with these two, which deletes no file, run with the server's --config: {adopt_command}",
                 field="artifacts",
             )
-        with suppress(*STORE_ERRORS):  # a server must start on a full disk; its next start does the rest
-            self._database.identity = own or self._add_identity(store_identity)
+        with suppress(*STORE_ERRORS):  # a server must start even on a full disk; the next start writes what is missing
+            self._database.identity = database_id or self._add_identity(store_identity)
             if store_identity is None:
                 self._artifacts.put(MARKER, self._database.identity.encode())
 

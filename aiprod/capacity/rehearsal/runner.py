@@ -32,22 +32,19 @@ from aiprod_components.tensors import TensorTree
 from aiprod_components.values import Video, VideoShape
 
 CPU_SECONDS_PER_PIXEL = 0.06e-6  # CPU time per pixel to encode and store frames with the default encoder (benchmarks/server.md)
-# Maps each value of the option `attention` to the backend whose speed it has. Other values, such as `auto`, count
-# as torch's default, since the faster backends are optional packages.
+# Maps each value of the model option `attention` to the backend that its speed is estimated with: `xformers` is taken to
+# be as fast as `flash`. Other values, such as `auto`, count as torch's default, since the faster backends may not be installed.
 BACKENDS: Mapping[str, str] = {"flash3": "flash3", "flash": "flash", "xformers": "flash", "sage": "sage"}
 
 
 @dataclass(frozen=True)
 class StageNeeds:
-    """What a stage needs: the bytes of its weights, its peak bytes including them, and how often it runs each kernel.
+    """The memory and the work that a stage needs."""
 
-    `host_cpu_seconds` is the CPU time for encoding and storing frames.
-    """
-
-    weights: int
-    peak: int
-    operations: Mapping[Operation, float] = field(default_factory=dict[Operation, float])
-    host_cpu_seconds: float = 0.0
+    weights: int  # bytes
+    peak: int  # bytes at the peak of memory, including the weights
+    operations: Mapping[Operation, float] = field(default_factory=dict[Operation, float])  # how often each kernel runs
+    host_cpu_seconds: float = 0.0  # CPU time for encoding and storing frames
 
     @property
     def working(self) -> int:
@@ -65,6 +62,7 @@ class StageNeeds:
 
     @cached_property
     def launches(self) -> float:
+        """The number of kernels that the CPU launches one by one. Kernels replayed in a CUDA graph do not count."""
         return sum(count for each, count in self.operations.items() if not each.is_replayed)
 
     def gpu_seconds(self, gpu: GPUKind) -> float:

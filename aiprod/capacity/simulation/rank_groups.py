@@ -1,4 +1,8 @@
-"""Simulate multi-GPU replicas, which divide their ranks (GPUs) among their calls by the same rule as real replicas."""
+"""Simulate replicas that span several GPUs, for the capacity planner.
+
+Such a replica computes several calls side by side, each on some of its ranks (GPUs). The simulation divides the
+ranks with the server's own code, `deployments/scheduling/ranks.py`.
+"""
 
 import math
 from collections.abc import Hashable
@@ -9,7 +13,7 @@ from aiprod.capacity.simulation.replicas import NO_HISTORY, ONE_TENANT, Call, Re
 from deployments.scheduling.job_priority import JobPriority
 from deployments.scheduling.ranks import assign_ranks, divide_ranks
 
-TOLERANCE_SECONDS = 1e-6  # tolerance in seconds for deciding that two calls' steps end at the same moment
+TOLERANCE_SECONDS = 1e-6  # two calls' sampler steps count as ending together if their ends are this close
 
 
 @dataclass(slots=True, eq=False)
@@ -18,14 +22,14 @@ class SimulatedRankedCall:
 
     call: Call
     job: Hashable
-    stage_id: str  # its stage, as FAMILY.STAGE
-    since: float  # when its replica accepted it
-    min_ranks: int
-    expected: float = 0.0  # seconds of work left, if it had all ranks
-    ranks: range = range(0)  # the ranks of its latest step
-    task: Task | None = None  # the steps that it is running now, if any
-    due: float = math.inf  # its deadline; simulated requests have none
-    priority: JobPriority = ONE_TENANT
+    stage_id: str  # FAMILY.STAGE
+    since: float  # when the replica accepted the call
+    min_ranks: int  # the fewest ranks that the call may run on
+    expected: float = 0.0  # seconds of work left, if the call had all ranks
+    ranks: range = range(0)  # the ranks of the call's latest sampler step
+    task: Task | None = None  # the sampler steps that are running now, if any
+    due: float = math.inf  # the deadline; simulated requests have none
+    priority: JobPriority = ONE_TENANT  # equal for all calls, since the simulated traffic has a single tenant
 
     @property
     def is_computing(self) -> bool:
@@ -42,12 +46,13 @@ class RankGroups(Replicas):
 
     def _accept(self, call: Call, replica: Replica, now: float) -> None:
         super()._accept(call, replica, now)
-        self._ranked[call] = SimulatedRankedCall(call, call.job, call.stage_id, now, self._stage_queue.min_ranks or 1)
+        min_ranks = self._stage_queue.min_ranks or 1
+        self._ranked[call] = SimulatedRankedCall(call, call.job, call.stage_id, now, min_ranks)
 
     def _wake(self, replica: Replica, now: float) -> None:
-        """Divide a replica's ranks again, even while it computes: some ranks may be free for a new call."""
-        self._occupied[replica.number] = replica
-        self._go_on(replica, now)
+        """Divide a replica's ranks again, even while the replica computes: some ranks may be free for a new call."""
+        self._occupied[replica.number] = replica  # records that the replica has calls
+        self._go_on(replica, now)  # begins the next sampler steps
 
     def _interrupt(self, call: Call, replica: Replica, now: float) -> None:
         """Stop a cancelled call, and give its ranks to the other calls."""

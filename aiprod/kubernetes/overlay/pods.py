@@ -1,4 +1,8 @@
-"""Build the pod specs of the workers, the head and the weight download, from worker.yaml, the pools and the Serve config."""
+"""Build the Kubernetes pod specs for Ray's workers, Ray's head, and the Job that downloads weights.
+
+`aiprod k8s render` writes these specs into an overlay, the folder of manifests for one cluster. The inputs are the pod
+template (worker.yaml), the node pools (pools.yaml) and the Serve config.
+"""
 
 from collections.abc import Mapping, Sequence
 from copy import deepcopy
@@ -12,17 +16,17 @@ from aiprod_components import start_cache
 from deployments.config.view import ServeConfig
 from deployments.storage import admin
 
-# The labels of AIPROD's pods, of those that run the API, and of those that download weights.
-PART_OF = {"app.kubernetes.io/part-of": "aiprod"}
-API_LABEL = {"aiprod-api": "yes"}
-WEIGHTS_LABEL = {"app.kubernetes.io/component": "weights"}
+PART_OF = {"app.kubernetes.io/part-of": "aiprod"}  # the label of all of AIPROD's pods
+API_LABEL = {"aiprod-api": "yes"}  # the label of pods that run the API
+WEIGHTS_LABEL = {"app.kubernetes.io/component": "weights"}  # the label of pods that download weights
 GPU = "nvidia.com/gpu"  # Kubernetes' resource name
 MODELS_MOUNT = "/models"  # where pods mount the volume with the user's own weights
 CACHE_CLAIM = "aiprod-cache"  # the volume claim for downloaded weights
 DOWNLOAD_ANNOTATION = "aiprod-download"  # annotates the RayService with the name of the Job that fetches its weights
-SUPERVISOR = "aiprod-supervisor"  # the name of the supervisor's Deployment
-API_SECRET_KEYS = ("PGPASSWORD", "AIPROD_PEPPER")  # the keys of the Secret that API pods require
-# The keys of the Secret that pods get as variables only if they are there.
+SUPERVISOR = "aiprod-supervisor"  # the name of the Deployment that supervises upgrades
+# Keys of AIPROD's Kubernetes Secret that the API's pods require as environment variables.
+API_SECRET_KEYS = ("PGPASSWORD", "AIPROD_PEPPER")
+# Keys that pods get as environment variables only if the Secret has them.
 OPTIONAL_SECRET_KEYS = (
     "AWS_ACCESS_KEY_ID",
     "AWS_SECRET_ACCESS_KEY",
@@ -35,7 +39,7 @@ OPTIONAL_SECRET_KEYS = (
 NO_GPUS = {"name": "NVIDIA_VISIBLE_DEVICES", "value": "void"}
 FETCH_RESOURCES = {"cpu": "1", "memory": "8Gi"}  # of each container that downloads weights
 
-Object = dict[str, Any]
+Object = dict[str, Any]  # a Kubernetes object, or a part of one, as parsed YAML
 
 
 @dataclass(frozen=True)

@@ -1,4 +1,8 @@
-"""Split one long video into training clips at its scene cuts. Clips keep their frame rate and audio, and lose black bars."""
+"""Split one long video (a "film") into training clips at its scene cuts.
+
+A scene that is too long for one clip is cut into several pieces. Clips keep the film's frame rate and audio.
+Black bars are cropped.
+"""
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterator
@@ -24,18 +28,18 @@ from aiprod_components.tensors import Waveform
 
 MIN_CLIP_SECONDS = 0.5  # min length of a clip in seconds; shorter scenes are left out
 FRAMES_FOR_BARS = 12  # frames per clip that are searched for black bars
-BLACK_LUMA = 16  # luma of black in limited range
+BLACK_LUMA = 16  # the brightness (Y) of black in limited-range video, whose values run from 16 to 235
 
 
 @dataclass
 class SplitSummary:
-    """Summarizes how a film (a long video) was split."""
+    """Summarizes how a film was split."""
 
     clips: int = 0
     scenes: int = 0
     cropped: int = 0  # number of clips whose black bars were removed
     short: list[float] = field(default_factory=list[float])  # start times, in seconds, of scenes left out as too short
-    blank: list[float] = field(default_factory=list[float])  # start times of pieces left out as showing only one colour
+    blank: list[float] = field(default_factory=list[float])  # start times of pieces left out because they show only one colour
     troubles: list[str] = field(default_factory=list[str])  # messages about parts of the film that could not be used
 
 
@@ -43,15 +47,16 @@ def split_video(film: Path, clip_path: Callable[[int], Path], *, longest: float,
     """Write a film's clips, each at most `longest` seconds long and with at most `side` pixels on its shorter side.
 
     `clip_path` returns the path for a clip's number, which starts at 1. Existing clips are not rewritten, so a second
-    call resumes. `watch` gets the seconds of film read so far.
+    call resumes. `watch` is a progress callback: it gets the seconds of film read so far.
 
     Raises InvalidMediaError if no frame can be read, or if the decoder process dies, for example because it was
     killed.
     """
+    # `archive` reads the film. `spool` holds the decoded frames on disk until their clip is written.
     with TemporaryFile(dir=clip_path(1).parent) as spool, open_archive(film, side=side) as archive:
         writer = _ClipWriter(archive, SceneSplitter(spool, longest=longest), clip_path, longest=longest)
         try:
-            for event in archive:
+            for event in archive:  # a frame, a block of audio, or a notice of damaged data
                 writer.take(event)
                 watch(writer.seconds)
         except InvalidMediaError as error:

@@ -1,6 +1,6 @@
-"""Format the estimates for a pretraining run as the lines, table and warnings of its plan.
+"""Format the estimates that a user sees before a pretraining run: a summary, a table of parts, and warnings.
 
-A "part" is one network or training phase of the new model.
+A "part" is one network of the new model, such as the VAE, or one of the five phases in which the denoiser is trained.
 """
 
 import os
@@ -21,8 +21,9 @@ HEADER = ("part", "steps", "batch", "at once", "memory", "time")
 
 
 def summary_lines(needs: RunNeeds, target: TargetDevice, parts: Sequence[str]) -> list[tuple[str, str]]:
-    """Return the plan's summary as (label, text) pairs: the run's settings and needs. `parts` are those still to be trained."""
+    """Return the run's settings and needs as (label, text) pairs. `parts` are the parts still to be trained."""
     recipe = needs.recipe
+    # The precision, and the names of the memory-saving options that are on.
     settings = [recipe.precision, *(name for name in ("checkpointing", "offloaded") if getattr(recipe, name))]
     budget_text = "" if target.memory_budget is None else f", of {format_bytes(target.memory_budget)} that tensors may take"
     peak = max(step.peak for step in needs.steps.values())
@@ -31,6 +32,7 @@ def summary_lines(needs: RunNeeds, target: TargetDevice, parts: Sequence[str]) -
         # On a CPU, the tensors are in RAM too, so there is only one figure.
         memory = {"memory": format_bytes(_ram_on_cpu(needs))}
     disk_text = ", ".join(f"{kind} {format_bytes(size)}" for kind, size in needs.disk.items())
+    # These figures are shown with the note "(computed)", since they are not measured.
     computed = {
         "epochs": f"{_format_count(needs.epochs)} over {_format_length(needs.amount.seconds)} of clips, by the five phases",
         **memory,
@@ -39,6 +41,7 @@ def summary_lines(needs: RunNeeds, target: TargetDevice, parts: Sequence[str]) -
     return [
         ("GPU", f"{target.name}: {', '.join(settings)}; a checkpoint every {format_duration(recipe.save_every_seconds)}"),
         *((name, f"{value} (computed)") for name, value in computed.items()),
+        # With `hours`, the estimate is for that much raw video, which still has to be split into clips.
         *([] if recipe.hours is None else [("splitting", _describe_splitting(needs))]),
         *([("host", _describe_host_time(needs, parts))] if parts else []),
         ("time", _describe_time(needs, target, parts)),
@@ -51,7 +54,7 @@ def part_rows(needs: RunNeeds, parts: Sequence[str]) -> list[tuple[str, ...]]:
     for part in parts:
         settings = needs.recipe.parts[part]
         seconds = needs.seconds_of(part)
-        counts = (settings.steps, settings.batch, settings.rows)
+        counts = (settings.steps, settings.batch, settings.rows)  # `rows` is the micro-batch size
         time_text = "-" if isnan(needs.speed) else format_duration(seconds)
         rows.append((part, *map(str, counts), format_bytes(needs.steps[part].peak), time_text))
     return rows

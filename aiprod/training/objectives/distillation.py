@@ -1,8 +1,8 @@
-"""Distil the guided denoiser (the teacher) into a LoRA (the student) that needs few steps and no guidance.
+"""Distil the denoiser (the teacher) into a LoRA (the student) that needs few steps and no classifier-free guidance.
 
-The student learns to cover several guided steps of the teacher in one step. This is progressive distillation
-(Salimans & Ho 2022), with guidance included as in Meng et al. 2023. The target is the mean velocity between two noise
-levels of a trajectory that the teacher has sampled.
+The teacher samples videos with guidance. The latents that it passes through on the way are a "trajectory". The student
+learns to cover several of the teacher's steps in one step: its target is the mean velocity between two noise levels of
+a trajectory. This is progressive distillation (Salimans & Ho 2022), with guidance included as in Meng et al. 2023.
 """
 
 import hashlib
@@ -36,13 +36,13 @@ from aiprod_components.values import VideoShape
 class DistillationRecipe(BaseRecipe):
     """Configures the distillation."""
 
-    component: Literal["distilled"]
-    teacher: Literal["denoiser"]
+    component: Literal["distilled"]  # name of the LoRA that is trained
+    teacher: Literal["denoiser"]  # name of the network that the LoRA is trained for
     start_from: Literal["distilled"] | None = None  # name of a LoRA to start from
     rank: PositiveInt
     modules: str  # regex for the names of the layers that get LoRA factors
     count: PositiveInt  # total number of trajectories that the teacher samples
-    batch: PositiveInt  # trajectories per batch; must match the size of the source's batches
+    batch: PositiveInt  # trajectories per batch; must equal the number of clips in a batch of the training data
     pace: PositiveInt  # teacher steps per student step
     pinned_share: float = Field(ge=0, le=1)  # fraction of the trajectories whose first frame is given, as in image-to-video
 
@@ -56,7 +56,11 @@ class TeacherBatch(NamedTuple):
 
 
 class DistillationObjective(Objective[DistillationRecipe, HybridBackbone]):
-    """Trains the student at its noise levels `sigmas`. The teacher's trajectories are sampled on demand, and cached on disk."""
+    """Trains the student to step from each noise level in `sigmas` to the next.
+
+    The teacher samples with `guidance_scale`, for the captions of the clips in `source`. Each batch of trajectories is
+    sampled when it is first needed, and then stored in the folder `cache`.
+    """
 
     def __init__(
         self,

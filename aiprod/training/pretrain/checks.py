@@ -1,4 +1,4 @@
-"""Check a pretraining run before it starts, for what would overwrite a user's files or fail only after weeks of training."""
+"""Check a pretraining run before it starts, so that it neither overwrites a user's files nor fails after weeks of training."""
 
 import filecmp
 from collections.abc import Collection
@@ -25,11 +25,12 @@ from aiprod_components.pipelines import parse_request
 
 
 def check_output(output: Path, progress: Progress, *, former_output: Path | None, is_copy: bool = False) -> None:
-    """Raise InvalidRequestError if the run's folder or its model folder `output` would overwrite anything that is not the run's own.
+    """Raise InvalidRequestError if the run would overwrite files that are not its own.
+
+    A run writes to two folders. The run's folder, `progress.folder`, holds its training state. `output` gets the model.
 
     `former_output` is the output folder of the run's previous start, or None for a new run. `is_copy` says that the run's
-    folder is a copy of another run's. Such a run may switch to a new output folder, and leave `former_output` to the
-    original.
+    folder was copied from another run. The copy may switch to a new output folder, while the original keeps `former_output`.
     """
     folder = progress.folder
     if folder.resolve().is_relative_to(output.resolve()):
@@ -37,16 +38,19 @@ def check_output(output: Path, progress: Progress, *, former_output: Path | None
         raise InvalidRequestError(message, field="folder")
     if former_output is None:
         check_folder(folder, names=(*starts.RUN_FILES, *RUN_ENTRIES), field="folder")
-    # The output must not lie in a subfolder that the run uses itself, unless it already did.
+    # The output must not lie in a subfolder that the run needs for itself. This is not enforced if the previous start
+    # had the same output.
     reserved = next((name for name in (*starts.RUN_FILES, *RUN_ENTRIES) if output.resolve().is_relative_to(folder.resolve() / name)), None)
     if reserved is not None and (former_output is None or former_output.resolve() != output.resolve()):
         raise InvalidRequestError(f"the run needs {folder / reserved} for itself; name another --output or --folder", field="output")
-    # A begun run may get another output folder only if its model is no longer in the former one, or if the run is a copy.
+    # Once the first part (the VAE) has begun training, the output folder may change in only two cases: the model is no
+    # longer in the former output folder, or the run is a copy.
     is_moved = former_output is not None and former_output.resolve() != output.resolve()
     if former_output is not None and is_moved and not is_copy and _has_model_of(former_output, progress) and progress.has_begun("vae"):
         raise InvalidRequestError(f"{folder} is the run of {former_output}; name that as --output, or another --folder", field="output")
     # The output folder must be empty, apart from unfinished temporary files, or hold this run's model.
     is_empty = not output.exists() or (output.is_dir() and all(PARTIAL_FILE_NAME.fullmatch(file.name) for file in output.iterdir()))
+    # After a change of the output folder, a model in the new folder counts as this run's only if the VAE's training has ended.
     has_own_model = former_output is not None and _has_model_of(output, progress) and (not is_moved or progress.has_ended("vae"))
     if not is_empty and not has_own_model:
         way_out = "name an empty or new --output, or the --folder of the run that has made it"

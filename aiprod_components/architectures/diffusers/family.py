@@ -1,4 +1,7 @@
-"""Build a family from a diffusers model folder: identify the model, check its parts, and derive its limits and defaults."""
+"""Build a family from a diffusers model folder: identify the model, check its parts, and derive its limits and defaults.
+
+A "part" is a component of the diffusers pipeline, with a subfolder of its own, such as `vae` or `scheduler`.
+"""
 
 import math
 from collections.abc import Collection, Iterator, Mapping
@@ -63,7 +66,7 @@ if TYPE_CHECKING:
     from aiprod_components.lora.files import Lora
 
 LIBRARIES = ("diffusers", "transformers")  # the libraries that a model's parts may come from
-NETWORK_CONFIG_FILE = "config.json"  # a part (a subfolder, such as `vae`) has this file only if it has weights
+NETWORK_CONFIG_FILE = "config.json"  # only a part with weights has this file
 # For each request field that a model may not support: the end of the error message, which follows the model's name.
 UNSUPPORTED_FIELDS = {
     "image": "begins with text alone; leave it out, or name a model that takes an image",
@@ -73,6 +76,7 @@ UNSUPPORTED_FIELDS = {
     "guidance_scale": "was trained to do without guidance; leave it out",
     "sampler": "has one sampler, its own; leave it out",
     "last_frame": "takes no last frame; leave it out, or name Wan's I2V, FLF2V or VACE",
+    # EDITING lists the fields for editing a video. Its first field, `last_frame`, has its own message above.
     **dict.fromkeys(EDITING[1:], "does not follow or edit a video; leave it out, or name Wan VACE"),
     "reference_videos": "takes no list of videos; send one reference_video to Wan VACE, or name MiniMax-H3",
     "reference_sounds": "takes no audio references; leave them out, or name MiniMax-H3",
@@ -84,14 +88,18 @@ UNSUPPORTED_FIELDS = {
 TRANSFORMER = "transformer"
 TRANSFORMER_2 = "transformer_2"
 TRANSFORMER_NOISE = {TRANSFORMER: "high", TRANSFORMER_2: "low"}  # the noise levels that each transformer handles
-STAGE_TRANSFORMERS = {Sample.stage: TRANSFORMER, SampleRest.stage: TRANSFORMER_2}  # the transformer of each stage, with the option `split`
-# The spatial compression of CogVideoX's VAE. It gives the one video size that the model's learned positions fit.
+# The transformer that each stage runs, when the option `split` serves the second transformer as a stage of its own.
+STAGE_TRANSFORMERS = {Sample.stage: TRANSFORMER, SampleRest.stage: TRANSFORMER_2}
+# Pixels per latent, along one side, in CogVideoX's VAE. It converts the latent sizes in the transformer's config to pixels.
 COGVIDEOX_VAE_COMPRESSION = 8
-UMT5_EMBEDDING_FRACTION = 0.185  # fraction of UMT5's weights that is in its embeddings, a single layer
-BLOCKS_ON_GPU = 2  # blocks of an offloaded transformer on the GPU: one computes while the next is copied
+# These three constants estimate how much of a network is on the GPU while its weights are offloaded to RAM.
+UMT5_EMBEDDING_FRACTION = 0.185  # fraction of the UMT5 text encoder's weights in its largest layer, the embeddings
+BLOCKS_ON_GPU = 2  # one transformer block computes while the next is copied to the GPU
 OUTSIDE_BLOCKS_FRACTION = 0.017  # fraction of Wan's weights outside its blocks; these stay on the GPU for the whole pass
-FEW_STEPS_SHIFT = 5.0  # the flow shift at which lightx2v distilled Wan's LoRAs, with the Euler sampler
-# Wan's latent formats, by the pixels along one side of a token (2 x 2 latents). Wan 2.2 A14B and SkyReels use Wan 2.1's.
+
+FEW_STEPS_SHIFT = 5.0  # the flow shift that lightx2v's few-step LoRAs for Wan were distilled with (Euler sampler)
+# Wan's two latent formats, each with the name of its published tiny decoder (a small, fast stand-in for the VAE).
+# The key is the side of a token in pixels; a token is 2 x 2 latents. Wan 2.2 A14B and SkyReels use the format of Wan 2.1.
 WAN_LATENTS = {
     16: TinyLatents(LatentGrid(time=4, space=8, channels=16), "taew2_1"),
     32: TinyLatents(LatentGrid(time=4, space=16, channels=48), "taew2_2"),
@@ -100,7 +108,7 @@ Part = tuple[str, str]  # library and class
 NO_PARTS: Mapping[str, Part] = {}
 DEFAULT_OPTIONS = DiffusersOptions()
 MAGNITUDES_FOLDER = Path(__file__).with_name("magnitudes")  # MagCache's calibration tables; each file names its source
-BLOCKS_OF_14B = 40  # transformer blocks of Wan 14B, by which it is told from the smaller sizes
+BLOCKS_OF_14B = 40  # a Wan with at least this many transformer blocks counts as the 14B model
 
 
 @dataclass(frozen=True, kw_only=True)

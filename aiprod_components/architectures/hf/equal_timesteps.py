@@ -1,7 +1,8 @@
-"""Embed a timestep once for each run of tokens that share it, instead of once for each token.
+"""Save work by embedding a timestep once for each group of consecutive tokens that share it, instead of once per token.
 
-Wan 2.2 5B, and LTX-2 with conditioning frames, have a timestep for each token, though all tokens of a frame have the same one. Fused blocks
-take one modulation for each such group. Only the transformer's last norm needs one for each token.
+Wan 2.2 5B, and LTX-2 with conditioning frames, pass a timestep for each token, although all tokens of a frame have the
+same timestep. Our fused versions of the transformer blocks accept one modulation (scale, shift and gate) per group.
+Only the transformer's last norm still needs a modulation per token.
 """
 
 import math
@@ -12,7 +13,7 @@ from torch import Tensor, nn
 
 
 def group_timesteps(transformer: nn.Module, embedder: nn.Module, *, for_last_norm: int) -> None:
-    """Install hooks that reduce a pass's per-token timesteps to one for each group of tokens.
+    """Install hooks that reduce the per-token timesteps of each forward pass to one timestep per group of tokens.
 
     `embedder` is the timestep embedder, which returns a tuple. `for_last_norm` is the index of the output that the
     last norm reads. That output is expanded to one row per token again.
@@ -23,10 +24,10 @@ def group_timesteps(transformer: nn.Module, embedder: nn.Module, *, for_last_nor
         nonlocal repeats
         repeats = 1
         timestep = kwargs["timestep"]
-        if timestep.ndim != 2:
+        if timestep.ndim != 2:  # not one timestep per token
             return args, kwargs
         length = group_length(timestep)
-        if length < timestep.shape[1]:  # a single group is broadcast
+        if length < timestep.shape[1]:  # if all tokens form one group, its row is broadcast and needs no repeating
             repeats = length
         return args, kwargs | {"timestep": timestep[:, ::length]}
 

@@ -1,4 +1,8 @@
-"""Run the blocks (pipeline steps) of a diffusers modular pipeline that belong to one stage, with only that stage's networks."""
+"""Run one stage's portion of a diffusers modular pipeline, with only that stage's networks loaded.
+
+A modular pipeline is a sequence of "blocks", such as encoding the prompt or the denoising loop. These are not
+transformer blocks.
+"""
 
 from collections.abc import Iterable, Mapping
 from typing import Any
@@ -15,18 +19,23 @@ from aiprod_components.values import VideoShape
 
 
 class StageBlocks:
-    """A modular pipeline that has only the given parts. Its blocks run on its networks' device, or on the CPU if it has none."""
+    """Runs the blocks of one stage, in a modular pipeline that has only the components in `parts`, such as the VAE.
+
+    The blocks run on the device of the networks in `parts`. Without a network, they run on the CPU.
+    """
 
     def __init__(self, family: ModularFamily, stage: str, parts: Mapping[str, Any]) -> None:
         # `family.kind` is the model's row in `kinds.py`. It names the pipeline class, and the blocks of each stage.
         pipeline_class = network_class("diffusers", family.kind.pipeline)
         self._all = network_class("diffusers", pipeline_class.default_blocks_name)()  # the blocks of all stages
+        # Nested blocks have dotted names. The block "a.b" belongs to the stage if the stage lists "a" or "a.b".
         self._prefixes = tuple(f"{name}." for name in family.kind.blocks[stage])
         self.pipeline = pipeline_class(blocks=self._all, modular_config_dict=dict(family.settings))
         self.pipeline.update_components(**parts)
 
     def choose(self, given: Iterable[str]) -> list[Any]:
-        """Return the stage's blocks that apply to a request with these input names."""
+        """Return the stage's blocks that apply to a request. `given` has the names of the request's inputs."""
+        # diffusers chooses blocks by which inputs are present, so True can stand in for each input's value.
         chosen = self._all.get_execution_blocks(**dict.fromkeys(given, True)).sub_blocks
         return [block for name, block in chosen.items() if f"{name}.".startswith(self._prefixes)]
 
@@ -48,7 +57,7 @@ class StageBlocks:
 def weightless_network(family: ModularFamily, name: str) -> nn.Module:
     """Build a network on the CPU whose weights take no memory: each is a single zero, expanded to the weight's shape.
 
-    It serves the blocks that read only a network's config and dtype, or have it compute token positions.
+    Some blocks need a network but not its weights: they only read its config and dtype, or ask it for token positions.
     """
     network = family.outline(name)
     for layer in network.modules():

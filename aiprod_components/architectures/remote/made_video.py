@@ -18,23 +18,24 @@ from aiprod_components.values import InputImage, Video, VideoShape
 
 
 def read_made_video(data: bytes, *, name: str, image: InputImage | None = None, mute: bool = False) -> Video:
-    """Decode a returned file. Return it with its shape, a digest of its frames, and the findings of the technical check.
+    """Decode a video file, and return the file with its shape, a hash of its frames, and the defects that were found.
 
-    The technical check looks for defects such as black frames. It also compares the first frame with the request's
-    `image`, if there is one. With `mute`, the audio track is removed. Raises EngineError, which names the model
-    `name`, if the data is not a video.
+    `TechnicalCheck` looks for defects such as black frames. It also compares the first frame with the request's
+    `image`, if there is one. With `mute`, the audio track is removed.
+
+    Raises EngineError if the data is not a video. `name` is the model's name, for that error's message.
     """
     digest = hashlib.sha256()
     count = 0
     try:
         with av.open(io.BytesIO(data), "r", **LENIENT_METADATA_OPTIONS) as container:
             stream = container.streams.video[0]
-            rate = float(stream.average_rate or 24)
+            rate = float(stream.average_rate or 24)  # frames per second; 24 is assumed if the file states none
             check = TechnicalCheck(rate)
             for frame in container.decode(stream):
                 pixels = torch.from_numpy(as_rgb(frame).to_ndarray())
                 digest.update(pixels.contiguous().numpy().data)
-                check.add_frames(pixels[None, None])
+                check.add_frames(pixels[None, None])  # adds the batch and time dimensions
                 count += 1
             shape = VideoShape(count, stream.height, stream.width, rate)
             has_audio = bool(container.streams.audio)
@@ -42,11 +43,12 @@ def read_made_video(data: bytes, *, name: str, image: InputImage | None = None, 
             data = _without_audio(data)
     except (FFmpegError, IndexError) as error:
         raise EngineError(f"{name}'s server sent {len(data)} bytes that are no video; see that its url leads to its API") from error
-    # The check compares coarse grids of mean colours.
+    # The check compares the first frame with `image` on a coarse grid. `cells_of` returns each grid cell's mean colour.
     first_frame_colours = None
     if image is not None:
         resized = read_image(image, height=shape.height, width=shape.width)
-        first_frame_colours = cells_of(torch.from_numpy(resized)[0])[0]
+        one_frame_video = torch.from_numpy(resized)[0]  # drops the batch dimension
+        first_frame_colours = cells_of(one_frame_video)[0]
     return Video(data, shape, digest.hexdigest(), findings=check.findings(picture=first_frame_colours))
 
 

@@ -1,7 +1,8 @@
-"""Encode blocks of pixels by their principal components (a "linear code"), so that the VAE's networks learn only the residual.
+"""Encode and decode blocks of pixels by their principal components (PCA). This "linear code" is a part of the VAE.
 
-A convolutional VAE takes days of training to reach the quality that the principal components of pixel blocks give at once.
-So the components are computed from the clips before training starts (`training/objectives/least_squares.py`), and stay fixed.
+A convolutional VAE takes days of training to reach the quality that PCA gives at once. So the components are computed
+from the clips before training starts (`training/objectives/least_squares.py`), and stay fixed. The VAE's networks learn
+only a correction to the linear code.
 """
 
 import torch
@@ -10,13 +11,13 @@ from einops import rearrange
 from jaxtyping import Float
 from torch import Tensor, nn
 
-NEIGHBOURHOOD_SIZE = 9  # the number of codes that a block is decoded from: its own and its eight neighbours'
+NEIGHBOURHOOD_SIZE = 9  # a block is decoded from 3 x 3 codes: its own, and those of the eight blocks around it
 
 
 class LinearCode(nn.Module):
-    """Encodes each block of `time` x `space` x `space` pixels by itself, and decodes it from its own and its neighbours' codes.
+    """Encodes each block of `time` x `space` x `space` pixels as a code: a vector of `channels` numbers.
 
-    Using the neighbours removes visible edges between blocks. Pixels are in [-1, 1].
+    The decoder also uses the codes of the surrounding blocks, which removes visible edges. Pixels are in [-1, 1].
     """
 
     centre: Tensor  # the mean block
@@ -27,21 +28,23 @@ class LinearCode(nn.Module):
         super().__init__()
         self.time = time
         self.space = space
-        numbers = 3 * time * space**2
-        self.register_buffer("centre", torch.zeros(numbers))
-        self.register_buffer("basis", torch.zeros(numbers, channels))
-        self.register_buffer("synthesis", torch.zeros(NEIGHBOURHOOD_SIZE * channels, numbers))
+        values_per_block = 3 * time * space**2  # 3 colour channels
+        self.register_buffer("centre", torch.zeros(values_per_block))
+        self.register_buffer("basis", torch.zeros(values_per_block, channels))
+        self.register_buffer("synthesis", torch.zeros(NEIGHBOURHOOD_SIZE * channels, values_per_block))
 
     def blocks_of(self, frames: Float[Tensor, "B 3 T H W"], *, is_first: bool = True) -> Float[Tensor, "B t h w N"]:
-        """Cut frames into flattened blocks. With `is_first`, they begin the video, whose first frame is repeated to
-        fill a block.
+        """Cut frames into flattened blocks.
+
+        `is_first` says that `frames` are the start of the video. A video's first frame has blocks of its own, so it
+        is repeated to fill `time` frames.
         """
         if is_first:
             frames = torch.cat([frames[:, :, :1].expand(-1, -1, self.time - 1, -1, -1), frames], dim=2)
         return rearrange(frames, "b c (t i) (h j) (w k) -> b t h w (i j k c)", i=self.time, j=self.space, k=self.space)
 
     def encode(self, frames: Float[Tensor, "B 3 T H W"], *, is_first: bool = True) -> Float[Tensor, "B C t h w"]:
-        with torch.autocast(_autocast_type(frames), enabled=False):  # bfloat16 has fewer digits than a pixel
+        with torch.autocast(_autocast_type(frames), enabled=False):  # bfloat16 is too coarse for pixel values
             codes = (self.blocks_of(frames.float(), is_first=is_first) - self.centre) @ self.basis
         return rearrange(codes, "b t h w c -> b c t h w")
 

@@ -1,8 +1,9 @@
 """Define AIPROD's text encoder and its tokenizers, which turn prompts into embeddings.
 
-It is a T5 encoder: mT5 for the model `aiprod`, and a small byte-level T5 for `miniature`. 500 filming terms, such as
-"dolly in", have embeddings of their own, which are added to the tokens that spell them. The byte-level encoder also has
-embeddings for whole words (`known_words.py`). A new model may use another encoder (`published_encoder.py`).
+The encoder is a T5: mT5 for the model `aiprod`, and a small byte-level T5 for `miniature`.
+It has an extra embedding for each of 500 filming terms, such as "dolly in". Where a prompt has such a term, the term's
+embedding is added to the embeddings of the term's tokens. The byte-level encoder also has embeddings for whole words
+(`known_words.py`). A model that a user trains may use another encoder instead (`published_encoder.py`).
 """
 
 from dataclasses import replace
@@ -27,8 +28,8 @@ from aiprod_components.models.text.token_counts import has_readable_tokenizer, l
 from aiprod_components.models.text.tokenizer_files import read_tokenizer
 from aiprod_components.models.text.video_vocabulary import NUM_TERMS, match_terms
 
-# The model types that `t5.py` implements. UMT5 is left out: it would load, but lose the position biases of its later
-# layers.
+# The values of `model_type` (in a Hugging Face config) that `t5.py` implements. UMT5 is left out, because each of its
+# layers has its own position biases. A UMT5 checkpoint would load, but only the first layer's biases would be used.
 T5_MODEL_TYPES = ("t5", "mt5")
 ANOTHER_T5 = "name one such as google/flan-t5-small, or `default`"  # the hint in errors about the encoder's model
 
@@ -36,8 +37,8 @@ ANOTHER_T5 = "name one such as google/flan-t5-small, or `default`"  # the hint i
 class Tokens(NamedTuple):
     """A batch of tokenized prompts: token ids and their attention mask.
 
-    For each token, `terms` has the id + 1 of the filming term that the token is part of, and `words` the hash of its
-    word. 0 means none.
+    `terms` tells which filming term each token belongs to: the term's id + 1, or 0 for none.
+    `words` tells which word each token belongs to: the word's hash, or 0 for none.
     """
 
     ids: Int[Tensor, "B S"]

@@ -1,6 +1,7 @@
-"""Look up the tenant of an API key at an ingress, and cache it in the proxy.
+"""Tell Serve's proxy which tenant an API key belongs to, so that the proxy can queue requests by tenant.
 
-This only chooses a request's queue. The ingress checks the key of every request itself.
+The proxy asks an ingress replica, and caches the answer. The answer only selects the request's queue, and is not
+authentication: the ingress checks the key of every request itself.
 """
 
 import asyncio
@@ -22,7 +23,7 @@ MAX_KEY_LENGTH = 100  # max characters of an API key; a longer key is not looked
 MAX_KEYS_PER_LOOKUP = 500  # max keys in one call to an ingress
 CACHE_TTL_SECONDS = 60.0  # a key is looked up again after this time, since it may have been revoked
 CALL_TIMEOUT_SECONDS = 2.0  # timeout for one lookup
-PAUSE_SECONDS = 0.05  # pause after each lookup, so that a flood of wrong keys is batched into the next one
+PAUSE_SECONDS = 0.05  # pause between lookups; during a flood of wrong keys, many keys then share one lookup
 
 # Asks an ingress for the tenant of each API key. The result has None for an invalid key.
 FindTenants = Callable[[Sequence[str]], Awaitable[Sequence[str | None]]]
@@ -45,7 +46,8 @@ class TenantCache:
     def __init__(self, find: FindTenants) -> None:
         self._find = find
         self._cache: dict[bytes, _CachedTenant] = {}
-        self._pending: dict[str, asyncio.Event] = {}  # keys for the next lookup; each event is set when it is done
+        # The keys that wait for the next lookup. A key's event is set when that lookup has ended.
+        self._pending: dict[str, asyncio.Event] = {}
         self._lookup_task: asyncio.Task[None] | None = None
 
     async def tenant_of(self, key: str | None) -> str | None:

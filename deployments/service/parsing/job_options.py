@@ -14,7 +14,7 @@ MAX_USER_LENGTH = 256  # max characters of an end user's name
 
 
 class JobFields(BaseModel):
-    """The fields of a body that say how the job is run and reported, and not what it generates."""
+    """The fields of a request body that say how the job is run and reported, and not what it generates."""
 
     model_config = ConfigDict(extra="forbid", frozen=True, hide_input_in_errors=True)
 
@@ -23,7 +23,8 @@ class JobFields(BaseModel):
         default=None,
         gt=0,
         allow_inf_nan=False,
-        description="How soon you need the video. It gets more of your share where videos divide GPUs. A late one still completes.",
+        description="How soon you need the video. Where videos divide a replica's GPUs, it gets GPUs before your other videos. "
+        "A late video still completes.",
     )
     webhook_url: Annotated[str, StringConstraints(strip_whitespace=True)] = Field(
         default="", max_length=2000, description="URL to notify when the video is completed, failed or cancelled."
@@ -32,7 +33,7 @@ class JobFields(BaseModel):
     user: str = Field(default="", max_length=MAX_USER_LENGTH, description="Your end user, for usage reports.")
     metadata: Annotated[Labels, BeforeValidator(partial(parse_text, field="metadata"))] = Field(
         default_factory=dict[str, str],
-        description="Up to 16 texts of your own, such as an order's id. The video and its webhook show them.",
+        description="Up to 16 key-value pairs of your own, such as an order id. They are returned with the video and in its webhook.",
     )
 
 
@@ -40,7 +41,7 @@ class JobFields(BaseModel):
 FROM_SOURCE: Mapping[str, Callable[[Job], Any] | None] = {
     "priority": None,  # urgency belongs to one request
     "deadline_seconds": None,
-    "webhook_url": None,  # the receiver of a webhook expects only one event
+    "webhook_url": None,  # the receiver expects one event, for the source job, and none for derived jobs
     "stream": lambda job: job.is_streamed,
     "user": lambda job: job.end_user,
     "metadata": lambda job: job.metadata,
@@ -48,7 +49,7 @@ FROM_SOURCE: Mapping[str, Callable[[Job], Any] | None] = {
 
 
 def inherited_options(source: Job) -> dict[str, Any]:
-    """Return the options that a job made from `source` has, unless its request gives them."""
+    """Return the options that a derived job inherits from `source`. The derived job's request may override them."""
     # A field of JobFields that FROM_SOURCE lacks raises KeyError here, so that no new option is forgotten.
     readers = {name: FROM_SOURCE[name] for name in JobFields.model_fields}
     values = {name: read(source) for name, read in readers.items() if read}

@@ -1,6 +1,6 @@
 """Build the response to GET /v1/graph: each model's stages with their replicas, load and bottleneck.
 
-The graph is computed from the cluster's state, the dispatchers' activity and the job queue.
+The response is computed from Serve's status, the calls that the dispatchers have counted, and the job queue.
 A pool is a deployment: a set of replicas that serve one or more stages.
 """
 
@@ -22,7 +22,8 @@ ABSENT = "ABSENT"  # the status of an application that Serve does not know
 FINGERPRINT_DIGITS = 12  # digits of a weights fingerprint that are shown
 # The reason that is shown for a model that has jobs, but is not in the config.
 UNSERVED_REASON = "this server's config has no such model; its queued jobs will fail"
-# Stages that have no utilization figure, since they take many calls at once. `engine` forwards requests to another server.
+# No utilization is shown for these stages. They answer many calls at once, so time spent in calls says little about load.
+# `engine` is the stage that forwards requests to a remote server.
 WITHOUT_DEVICE = (MODERATOR, "engine")
 # A pool counts as delaying jobs once its utilization reaches SATURATED_UTILIZATION, or its mean wait reaches LONG_WAIT_SECONDS.
 SATURATED_UTILIZATION = 0.85
@@ -32,18 +33,18 @@ PoolState = Literal["serving", "asleep", "loading", "down"]
 
 
 class Load(TypedDict):
-    """The load of a stage or a pool. `busy` is its utilization: the fraction of the last minute that its replicas computed."""
+    """The load of a stage or a pool. `busy` is its utilization."""
 
     replicas: int
     running: Annotated[int, Field(description="Steps that have begun.")]
     queued: Annotated[int, Field(description="Steps that wait to begin.")]
     busy: Annotated[
         float | None,
-        Field(description="Share of the replicas' last minute that it computed, from 0 to 1."),
+        Field(description="Fraction of the last minute that the replicas spent computing for this stage or pool, from 0 to 1."),
     ]
     wait_seconds: Annotated[
         float | None,
-        Field(description="Mean wait of the last minute's steps, also of those that still wait."),
+        Field(description="Mean time that steps waited in the last minute. Steps that are still waiting count too."),
     ]
 
 
@@ -54,9 +55,9 @@ class GraphStage(Load):
     pool: str
     feeds: Annotated[
         list[str],
-        Field(description="Stages that have taken its results; those of other models as MODEL.STAGE."),
+        Field(description="The stages that have received this stage's results. A stage of another model is named MODEL.STAGE."),
     ]
-    weights: NotRequired[Annotated[str, Field(description="The start of their fingerprint.")]]
+    weights: NotRequired[Annotated[str, Field(description="The first digits of the fingerprint (hash) of the stage's weights.")]]
     fault: NotRequired[Annotated[str, Field(description="Why new weights were not loaded.")]]
 
 

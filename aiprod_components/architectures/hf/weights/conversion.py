@@ -1,8 +1,10 @@
 """Read a network's weights, and convert each to the form in which it is served.
 
-A stored tensor is cast to the compute dtype. If requested, a LoRA is then fused into it and it is quantized to FP8. The results go into the
-start cache, an on-disk cache that speeds up the next start. Tensors are converted one at a time, so loading needs hardly more memory than
-the loaded network. Block weights that are stored in INT8 or NVFP4 stay in that format.
+A stored tensor is cast to the compute dtype. If requested, a LoRA is then fused into the tensor, and the tensor is
+quantized to FP8. The results go into the start cache, an on-disk cache that speeds up the next start.
+
+Tensors are converted one at a time, so loading needs hardly more memory than the loaded network.
+The weights of transformer blocks that are stored in INT8 or NVFP4 stay in that format.
 """
 
 import math
@@ -23,10 +25,13 @@ from aiprod_components.kernels.freed_memory import return_freed_memory
 from aiprod_components.models.lazy_tensors import LazyTensor
 from aiprod_components.start_cache import start_cache
 
-ALIGNMENT = 64  # bytes, as for PyTorch's own tensors; on some CPUs, the rounding of a matmul depends on the alignment
-MIN_CACHED_BYTES = 1 << 26  # bytes; smaller weights are converted as fast as they are looked up in the cache
-# Weights that need no conversion are read straight into memory, up to this fraction of RAM. Beyond it, they go
-# through the start cache too, because replicas share its mapped pages, and the operating system can evict them.
+# Each tensor in the start cache begins at a multiple of this many bytes, like the tensors that PyTorch allocates.
+# On some CPUs, the rounding of a matmul depends on the alignment.
+ALIGNMENT = 64
+# Below this total size, a network's weights are not cached: converting them is as fast as reading the cache.
+MIN_CACHED_BYTES = 1 << 26
+# Weights that need no conversion are read straight into RAM, if they take at most this fraction of it. Otherwise they go
+# through the start cache too. The cache is memory-mapped, so replicas share its pages, and the operating system can evict them.
 MAX_DIRECT_READ_FRACTION = 0.25
 
 
@@ -50,11 +55,14 @@ class _Recipe:
 
     @property
     def is_plain(self) -> bool:
-        """Whether caching would gain nothing: the stored tensor is no larger than the result, and needs at most a cast."""
+        """Whether the weight comes straight from its file, needs at most a cast, and does not shrink in that cast.
+
+        Caching such a weight would not make it faster to load.
+        """
         return not (self.fusion or self.is_float8) and self.source.is_stored and self.source.itemsize <= self.dtype.itemsize
 
     def outlines(self) -> dict[str, Tensor]:
-        """Return the results of `make` by name, on the meta device."""
+        """Return a meta tensor, by name, for each tensor that `make` will return."""
         shape = self.source.shape
         tensors = {self.name: torch.empty(shape, dtype=FP8_DTYPE if self.is_float8 else self.dtype, device="meta")}
         if self.is_float8:
