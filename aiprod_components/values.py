@@ -11,8 +11,9 @@ from functools import cached_property
 
 from aiprod_components.errors import InvalidRequestError
 
-NTSC = (24, 30, 48, 60, 120)  # the frame rates that have an NTSC variant at 1000/1001 of the rate, such as 29.97
-Track = tuple[tuple[int, float, float], ...]  # an object's path, as (frame, x, y) points in pixels
+# Each of these frame rates has an NTSC variant that is slower by the factor 1000/1001. For example, 30 has 29.97.
+NTSC = (24, 30, 48, 60, 120)
+Track = tuple[tuple[int, float, float], ...]  # an object's path through a video, as points (frame, x, y) with x and y in pixels
 
 
 @dataclass(frozen=True)
@@ -41,8 +42,8 @@ class VideoShape:
 class LatentGrid:
     """The geometry of a model's latent space.
 
-    `time` and `space` are the VAE's compression factors: frames and pixels per latent. `audio_rate` is in audio latents
-    per second (0: no audio).
+    `time` and `space` are the VAE's compression factors: one latent covers `time` frames of `space` x `space` pixels.
+    `audio_rate` is the number of audio latents per second, or 0 for a model without audio.
     """
 
     time: int

@@ -7,15 +7,16 @@ from aiprod_components import errors
 
 
 class Failure(Enum):
-    """Says what an error means for a retry. All kinds but the first are transient."""
+    """Says what an error means for a retry. Every kind except PERMANENT is transient."""
 
     PERMANENT = auto()  # a retry would fail again
     OUTAGE = auto()  # something is down or busy, and recovers by itself
-    OBSTACLE = auto()  # lasts for hours, or until an operator acts; only batches wait that long
-    LOSS = auto()  # work was lost, perhaps because of the job itself
+    OBSTACLE = auto()  # it lasts for hours or until an operator acts, as a full disk does; only a batch's jobs wait that long
+    LOSS = auto()  # work was lost, as when a replica dies; the job itself may have been the cause
 
 
-# An error's kind is that of its most specific class in this table. Other libraries' errors are converted to ours where they arise.
+# An error's kind is that of its most specific class in this table, so an error that is not listed is PERMANENT.
+# Other libraries' errors are converted to AIPROD's errors where they arise.
 FAILURES: Mapping[type[BaseException], Failure] = {
     BaseException: Failure.PERMANENT,
     errors.QuotaTooSmallError: Failure.PERMANENT,

@@ -26,14 +26,15 @@ TIMEOUT_SECONDS = 600.0  # how long to wait for the video
 
 def make_demo(as_json: AsJson = False) -> None:
     """Start the server, make demo.mp4, stop the server."""
-    check_media_output(None)
+    check_media_output(None)  # fail early if the current folder is read-only; None stands for a new file in that folder
     with ExitStack() as stack:
         log = stack.enter_context(NamedTemporaryFile(prefix="aiprod-demo-", suffix=".log", delete=False))
         err.say(f"starting a server; its log is {log.name}")
         # A temporary data folder keeps the demo's jobs apart from those of any other server on this machine.
         data = Path(stack.enter_context(TemporaryDirectory()))
-        starting = partial(startup_progress, console=err)
-        server = stack.enter_context(running_server(DEFAULT_CONFIG, port=free_port(), log=log, data=data, starting=starting))
+        show_startup = partial(startup_progress, console=err)
+        local_server = running_server(DEFAULT_CONFIG, port=free_port(), log=log, data=data, starting=show_startup)
+        server = stack.enter_context(local_server)
         err.say(f"ready in {server.seconds_to_ready:.0f} s: {server.url}")
         err.say(f"“{PROMPT}”")
         with Client(server.url) as client, job_progress(console=err) as show:
@@ -50,6 +51,6 @@ def make_demo(as_json: AsJson = False) -> None:
 
 if __name__ == "__main__":
     app = group("aiprod", help="Make demo.mp4.")  # a group turns errors into messages and exit codes
-    app.callback()(lambda: None)
+    app.callback()(lambda: None)  # without a callback, Typer would turn an app with one command into that command
     app.command("demo")(make_demo)
     app(["demo"])

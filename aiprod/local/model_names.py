@@ -1,4 +1,7 @@
-"""Resolve a model's name or folder, with its options, into the args from which its model family is built."""
+"""Turn the model that a user names (a name or a folder, with options) into the settings that build its family.
+
+These settings are called "args", like the `args` of a model's application in serve_config.yaml.
+"""
 
 import os
 from collections.abc import Callable, Mapping
@@ -13,7 +16,8 @@ if TYPE_CHECKING:
     from deployments.config.settings import FamilyArgs
 
 DEFAULT_FAMILY = "miniature"
-# The files that mark a model's folder. They are repeated here, because the modules that define them are slow to import.
+# A folder holds a model if it has one of these files. The names are repeated here, because the modules that define them are
+# slow to import.
 INDEX = "model_index.json"
 MODULAR_INDEX = "modular_model_index.json"
 MODEL_FILE = "model.json"
@@ -23,22 +27,32 @@ FormatArgName = Callable[[str], str]  # returns an arg's name as the user writes
 
 
 def split_name(model: str) -> tuple[str | None, str]:
-    """Split [NAME=]MODEL into the name, or None, and the model. An equals sign inside a path does not split it."""
+    """Split `NAME=MODEL` into the name and the model. For example, `street=my-model` is `my-model` under the name `street`.
+
+    Without `NAME=`, the name is None. An equals sign inside a path, as in `runs/lr=0.1`, does not split the text.
+    """
     name, equals, rest = model.partition("=")
+    # The text is a path if a slash comes before the equals sign, or if its first component exists on disk.
     if not equals or "/" in name or os.path.lexists(model.partition("/")[0]):
         return None, model
     return name, rest
 
 
 def split_model(model: str, weights: str | None = None) -> tuple[str, str]:
-    """Split MODEL[/PIPELINE] into the model and the pipeline, or "". MODEL may contain slashes, as a path or ORG/NAME does."""
+    """Split `MODEL/PIPELINE`, such as `miniature/distilled`, into the model and the pipeline. Without a pipeline, that part is "".
+
+    MODEL may contain slashes too, as a path or ORG/NAME does. `weights` is the user's `--weights`, if given.
+    """
     from aiprod_components.architectures import FAMILIES
     from aiprod_components.pipelines import PIPELINES
 
     if not weights and holds_model(split_name(model)[1]):
         return model, ""
     name, slash, pipeline = model.rpartition("/")
-    # The last part is a pipeline if `weights` are given separately, if the first part is a known model, or if a pipeline has that name.
+    # The last part is a pipeline in three cases:
+    # - `weights` are given separately, so MODEL is not a path;
+    # - the text before the slash is the name of a known model;
+    # - the text after the slash is the name of a known pipeline.
     ends_in_pipeline = weights or name in (*FAMILIES, *CATALOGUE) or pipeline in PIPELINES
     return (name, pipeline) if slash and ends_in_pipeline else (model, "")
 

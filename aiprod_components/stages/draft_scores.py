@@ -1,7 +1,7 @@
 """Choose the best of a prompt's drafts (candidate videos), scored by the denoiser's own reconstruction error.
 
-Noise is added to a draft, and the denoiser removes it in one step. The denoiser was trained on real videos, so it changes what looks
-unreal: an outline that wobbles, an object that melts into another.
+Noise is added to a draft, and the denoiser removes it in one step. The denoiser was trained on real videos, so it also changes
+what looks unreal, such as an outline that wobbles or an object that melts into another. The less it changes, the higher the score.
 """
 
 import math
@@ -25,14 +25,14 @@ def choose_draft(stage: SteppedStage[Refine, S, Latents | AudioLatents], call: C
     drafts = cast(tuple[Latents, ...], call.drafts)
     scored = [draft for draft in drafts if draft.score is not None]
     unscored = [draft for draft in drafts if draft.score is None]
-    passes = count(1)
-    total = len(unscored) * len(SCORING_NOISE_LEVELS)
+    pass_numbers = count(1)
+    total_passes = len(unscored) * len(SCORING_NOISE_LEVELS)
     # Average the error over several noise levels.
     for draft in unscored:
         errors = list[Tensor]()
         for level in SCORING_NOISE_LEVELS:
             errors.append(_error_at(level, stage, draft, call))
-            progress.advance(next(passes), total)
+            progress.advance(next(pass_numbers), total_passes)
         scored.append(replace(draft, score=_score_of(torch.stack(errors).mean(dim=0))))
     return max(scored, key=lambda draft: draft.score or 0.0)
 
@@ -41,10 +41,14 @@ def _error_at(
     level: float, stage: SteppedStage[Refine, S, Latents | AudioLatents], draft: Latents, call: ChooseDraft
 ) -> Float[Tensor, "1 T H W"]:
     """Return the squared error of the velocity that the stage predicts at a noise level, at each latent position."""
-    sampling = Sampling((level, 0.0), Guidance(), seed=round(100 * level))  # different noise for each level, the same for all drafts
-    noisy = Refine(call.prompt_embeds, replace(draft, noise_state=None), call.video, sampling, call.pins, call.guides, call.loras)
-    (state,) = stage.step([stage.start(noisy)])
+    # One sampler step from `level` to 0, without guidance.
+    # The seed depends only on the level, so all drafts get the same noise at that level.
+    sampling = Sampling((level, 0.0), Guidance(), seed=round(100 * level))
+    # A `Refine` call adds the noise itself. Without the draft's `noise_state`, the noise depends only on the seed.
+    refine = Refine(call.prompt_embeds, replace(draft, noise_state=None), call.video, sampling, call.pins, call.guides, call.loras)
+    (state,) = stage.step([stage.start(refine)])
     cleaned = cast(Latents, stage.finish(state))
+    # The step moved the latents by `level` times the velocity, so dividing by `level` gives the velocity's error.
     return ((cleaned.video - draft.video) / level).square().mean(dim=1)
 
 

@@ -1,7 +1,7 @@
-"""Add heartbeats to a stream while it has nothing to send.
+"""Add heartbeats to a stream while it has nothing to send, so that its connection stays open.
 
-Proxies close idle responses. And gRPC's server closes a connection whose client sends keepalive pings while it gets no
-messages.
+Without heartbeats, proxies close an idle HTTP response. A gRPC server also closes the connection if the client keeps sending
+keepalive pings while the server sends no messages.
 """
 
 import asyncio
@@ -14,8 +14,8 @@ T = TypeVar("T")
 
 
 async def with_heartbeats(source: AsyncGenerator[T, None]) -> AsyncGenerator[T | None, None]:
-    """Yield the items of a source, and None after every HEARTBEAT_SECONDS without one."""
-    next_item = asyncio.ensure_future(anext(source, None))
+    """Yield the items of `source`. Whenever HEARTBEAT_SECONDS pass without an item, yield None as a heartbeat."""
+    next_item = asyncio.ensure_future(anext(source, None))  # its result is None when the source has ended
     try:
         while True:
             done, _ = await asyncio.wait([next_item], timeout=HEARTBEAT_SECONDS)

@@ -1,20 +1,20 @@
-"""Define what the checks of serve_config.yaml yield."""
+"""Define `Mistake`, with which the checks of serve_config.yaml report a wrong option to the operator."""
 
 from typing import NamedTuple
 
 
 class Mistake(NamedTuple):
-    """A mistake in a config: the path of its option, as in `miniature.denoiser.num_replicas`, and the whole message."""
+    """A mistake in a config. `option` is a path such as `miniature.denoiser.num_replicas`, and `message` is the full text."""
 
-    option: str  # empty if it is about the whole file
+    option: str  # empty if the mistake concerns the whole file
     message: str
 
 
 def mistake(option: str, predicate: str) -> Mistake:
-    """Return a mistake whose message is a sentence with the option as its subject."""
+    """Return a mistake whose message continues the option's path as one sentence: "a.b is 0; set 1"."""
     return Mistake(option, f"{option} {predicate}")
 
 
 def mistake_in(option: str, problem: str) -> Mistake:
-    """Return a mistake whose message has the option before a sentence of its own."""
+    """Return a mistake whose message is the option's path, a colon, and the problem: "a.b: the file is missing"."""
     return Mistake(option, f"{option}: {problem}")

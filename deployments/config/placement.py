@@ -1,7 +1,8 @@
-"""Check a deployment's placement group, in which several processes (ranks) share the work of one replica.
+"""Check the placement group of a deployment whose replica consists of several processes (ranks).
 
-Serve puts the replica, which is the first rank, into the first bundle. That rank gets only the resources of its
-`ray_actor_options`, however large the bundle is. Each other rank gets a whole bundle.
+The group has one bundle of resources for each rank. The first rank is Serve's replica actor, which Serve puts into the first
+bundle. That rank gets only the resources of its `ray_actor_options`, however large the bundle is. Each other rank gets a
+whole bundle.
 """
 
 from collections.abc import Iterator
@@ -18,8 +19,8 @@ Bundle = dict[str, float]
 
 
 def placement_errors(deployment: Deployment) -> Iterator[Mistake]:
-    """Yield a message for each mistake that would put ranks on several nodes, or leave a rank without a GPU."""
-    at = deployment.qualified_name  # each message begins with APPLICATION.DEPLOYMENT
+    """Yield the mistakes in a deployment's placement, such as ranks on several nodes or a rank without a GPU."""
+    at = deployment.qualified_name  # APPLICATION.DEPLOYMENT, with which each option's path begins
     bundles = deployment.placement_group_bundles
     strategy = deployment.placement_group_strategy
     if not bundles and strategy is not None:

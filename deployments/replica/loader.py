@@ -1,4 +1,4 @@
-"""Load the stages of a replica before it is ready."""
+"""Load the weights of a replica's stages while the replica starts."""
 
 from collections.abc import Sequence
 from functools import partial
@@ -21,25 +21,27 @@ log = logger(__name__)
 
 
 def load_stages(stages: Sequence[SwappableStage], config: StageConfig | None, *, thread: StageThread, gpu: GPU) -> None:
-    """Load each stage in the compute thread.
+    """Load each stage in `thread`, the replica's compute thread.
 
-    If `config` names other weights, load those directly, instead of the family's first.
+    If `config` names other weights than the family's own, only those are loaded.
     """
     config = config or StageConfig()
-    granted = thread.submit(torch.get_num_threads).result()  # Ray sets PyTorch's thread count to the replica's CPUs
-    # Loading may use more threads than that. The count is restored afterwards.
-    thread.submit(_use_threads, max(granted, _configured_threads(config, gpu)))
+    granted_threads = thread.submit(torch.get_num_threads).result()  # Ray sets PyTorch's thread count to the replica's CPUs
+    # The config may allow more threads for loading than Ray has granted. The count is restored afterwards.
+    loading_threads = max(granted_threads, _configured_threads(config, gpu))
+    thread.submit(_use_threads, loading_threads)
     for stage in stages:
-        with reporting_progress():
+        with reporting_progress():  # shows that the server's start is still advancing
             call_with_retries(partial(_load, stage, config.weights, thread=thread, gpu=gpu))
-    thread.submit(_use_threads, granted).result()
+    thread.submit(_use_threads, granted_threads).result()
 
 
 def _configured_threads(config: StageConfig, gpu: GPU) -> int:
     """Return the number of PyTorch threads that the config allows for loading."""
     if config.threads != "auto":
         return config.threads
-    # On a CPU, the compute thread lowers its priority after loading. Threads that it started before would not inherit that.
+    # On a CPU, start no extra threads yet. The compute thread lowers its priority after loading, and only threads that it
+    # starts later inherit the lower priority.
     return 1 if gpu.is_cpu else usable_cores()
 
 
@@ -53,9 +55,9 @@ def _load(stage: SwappableStage, weights: str | None, *, thread: StageThread, gp
     log.info("stage %s/%s is loading", stage.family.name, stage.name)
     shown_name = f"{stage.family.name}/{stage.name}"
     send_event(StageState(shown_name, is_ready=False))
-    prepared = stage.prepare(weights)
+    prepared = stage.prepare(weights)  # checks the weights, and returns a copy of the family that uses them
     gpu.add(stage.stage_id, lambda: stage.stage)
-    # In the stage's own thread, since another would start a second OpenMP pool.
+    # Load in the compute thread, since PyTorch would start a second OpenMP pool for any other thread.
     loaded = thread.submit(gpu.load, stage.stage_id, partial(stage.load, prepared, weights))
     # Compute and cache the fingerprints now. Hashing the files on first use would delay the replica's health checks.
     _ = prepared.fingerprint, stage.family.fingerprint

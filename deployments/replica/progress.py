@@ -1,4 +1,8 @@
-"""Track a call's progress: send throttled reports and previews, and stop a cancelled call between two steps."""
+"""Track a call's progress in a replica, and stop a cancelled call between two steps.
+
+A progress report tells the dispatcher how many steps are done. This module limits how often reports and previews are sent.
+"Step" here means a unit of work within the call, such as a sampler step.
+"""
 
 import threading
 import time
@@ -9,22 +13,21 @@ from aiprod_components.errors import CancelledError
 from aiprod_components.stages.base import Preview
 
 REPORT_SECONDS = 0.5  # min interval between two reports of one call
-# A call that no client watches reports less often: each time its work has grown by REPORT_FRACTION, and at least
-# after every MAX_SECONDS of work.
+# A call that no client watches reports less often. A report is due when the call's compute time has grown by REPORT_FRACTION,
+# or by MAX_SECONDS if that comes first. For example, after a report at 20 s of compute time, the next is due at 22 s.
 REPORT_FRACTION = 0.1
 MAX_SECONDS = 5.0
-MAX_MARKS = 8  # a call's trace divides its steps into at most this many spans ("marks")
+MAX_MARKS = 8  # for tracing, a call's steps are grouped into at most this many spans, which are called "marks"
 
 
 class CallProgress:
     """Tracks the progress of one call.
 
     `report(done=, total=)` sends a progress report. `count_step` is called after each step.
-    While a client watches the job (`is_watched`), a report is sent every REPORT_SECONDS, and `show_preview` gets preview
-    frames before it.
-    Otherwise reports are spaced by `worked()`, the seconds that the call has computed, so a call that mostly waits sends few.
-    `marks` are the spans for the call's trace. Each is (first step, last step, total steps, end time).
-    `batches` lists each sampler step's batch size, and `ranks` its number of ranks in a multi-GPU replica.
+
+    While a client watches the job (`is_watched`), a report is sent every REPORT_SECONDS. Just before a report, `show_preview`
+    is called with preview frames.
+    While no client watches, only compute time counts toward the next report. So a call that mostly waits sends few reports.
     """
 
     def __init__(
@@ -40,14 +43,14 @@ class CallProgress:
         self._count_step = count_step
         self._stopped = threading.Event()
         self.is_watched = is_watched
-        self.worked: Callable[[], float] = lambda: 0.0
+        self.worked: Callable[[], float] = lambda: 0.0  # returns the call's compute time in seconds; `CallRun` sets it
         self._reported_at = time.monotonic()
-        self._reported_work = 0.0
-        self.marks: list[tuple[int, int, int, float]] = []
+        self._reported_work = 0.0  # the compute time in seconds at the last report
+        self.marks: list[tuple[int, int, int, float]] = []  # each is (first step, last step, total steps, end time)
         self._first = 1  # the first step of the next mark
-        self.batches: list[int] = []
-        self.ranks: list[int] = []
-        self.fraction_left = 1.0  # fraction of its steps still to run
+        self.batches: list[int] = []  # the batch size of each sampler step
+        self.ranks: list[int] = []  # in a multi-GPU replica, the number of ranks that computed each sampler step
+        self.fraction_left = 1.0  # the fraction of the call's steps that have yet to run
 
     def stop(self) -> None:
         """End the call after its current step."""

@@ -1,4 +1,4 @@
-"""Name the files that clients download: words of the prompt, the end of the video's id, and the file's type."""
+"""Name the files that clients download. A name consists of the prompt's first words, the end of the video's id, and an extension."""
 
 import re
 from urllib.parse import quote
@@ -6,22 +6,22 @@ from urllib.parse import quote
 from aiprod_components.values import AUDIO_TYPES
 from aiprod_components.words import words_in
 
-MAX_PROMPT_CHARACTERS = 40  # characters that a name takes from the prompt
-ID_DIGITS = 6  # characters that it takes from the end of the video's id
-# The file extension of each audio type. Any other media type uses its subtype, such as `mp4`.
+MAX_PROMPT_CHARACTERS = 40  # a name has at most this many characters of the prompt
+ID_DIGITS = 6  # a name has this many characters from the end of the video's id
+# The file extension of each audio media type. For any other media type, the extension is the subtype: `mp4` for `video/mp4`.
 EXTENSIONS = {media_type: extension for extension, media_type in AUDIO_TYPES.items()}
 
 
 def download_file_name(prompt: str, *, video_id: str, variant: str, media_type: str) -> str:
-    """Return a name such as `a-red-ball-3f2a91.mp4`, or `a-red-ball-3f2a91-thumbnail.webp`."""
+    """Return a name such as `a-red-ball-3f2a91.mp4`, or `a-red-ball-3f2a91-thumbnail.webp` for the variant "thumbnail"."""
     words = "-".join(words_in(prompt.lower()))[:MAX_PROMPT_CHARACTERS].strip("-") or "video"
     suffix = "" if variant == "video" else f"-{variant}"
     return with_extension(f"{words}-{video_id[-ID_DIGITS:]}{suffix}", media_type)
 
 
 def with_extension(name: str, media_type: str) -> str:
-    kind = media_type.partition(";")[0]
-    return f"{name}.{EXTENSIONS.get(kind, kind.rpartition('/')[2])}"
+    bare_type = media_type.partition(";")[0]  # without parameters such as `; charset=utf-8`
+    return f"{name}.{EXTENSIONS.get(bare_type, bare_type.rpartition('/')[2])}"
 
 
 def content_disposition(name: str) -> str:

@@ -1,4 +1,7 @@
-"""Carry the operator's `user_config` of each stage over to the newly planned deployment that serves that stage."""
+"""Keep the operator's `user_config` settings when the capacity planner replaces the deployments of a Serve config.
+
+The planner may put a stage into another deployment, such as a shared process. The stage's settings go with it.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
@@ -18,7 +21,8 @@ def keep_user_configs(given: Sequence[Options], planned: Sequence[Options]) -> N
     """
     given_configs = {stage_id: each.get("user_config") or {} for stage_id, each in _stages(given)}
     for stage_id, deployment in _stages(planned):
-        # If the plan newly splits the denoiser in two, the second half inherits the denoiser's settings.
+        # The plan may split a denoiser with two transformers (Wan 2.2) into the stages `denoiser` and `denoiser_2`.
+        # If the given config has no `denoiser_2`, that stage inherits the settings of `denoiser`.
         is_newly_split = stage_id.stage == "denoiser_2" and stage_id not in given_configs
         source = StageId(stage_id.family, "denoiser") if is_newly_split else stage_id
         _merge(given_configs.get(source, {}), deployment, stage_id)
@@ -29,9 +33,9 @@ def _stages(applications: Sequence[Options]) -> Iterator[tuple[StageId, Options]
     for application in applications:
         args = application["args"]
         for deployment in application.get("deployments") or []:
-            if application["import_path"] == FAMILY_BUILDER:
+            if application["import_path"] == FAMILY_BUILDER:  # one model, with a deployment for each stage
                 yield StageId(args["name"], deployment["name"]), deployment
-            elif application["import_path"] == SHARED_BUILDER:
+            elif application["import_path"] == SHARED_BUILDER:  # one deployment for the stages of several models
                 for family in args["families"]:
                     for stage in args.get("stages") or STAGES:
                         yield StageId(family["name"], stage), deployment
@@ -44,8 +48,8 @@ def _merge(settings: Mapping[str, Any], deployment: Options, stage_id: StageId) 
     applies = {
         "threads": False,
         "min_ranks": False,
-        "prompts": stage_id.stage == "text_encoder",
-        "jobs_per_round": is_shared,
+        "prompts": stage_id.stage == "text_encoder",  # the prompts to encode at the start
+        "jobs_per_round": is_shared,  # only a shared process has this setting
     }
     for name, value in settings.items():
         if value is None or not applies.get(name, True):

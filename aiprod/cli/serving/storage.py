@@ -1,7 +1,10 @@
 """Implement `aiprod storage`, which repairs and cleans up the artifact store.
 
-A database and its store are paired: each records the other, and the server refuses to start with a mismatched pair.
-`adopt` pairs them anew after one was lost. `prune` deletes files that the database does not know, and `expire` deletes old videos.
+The job database and its artifact store are paired: each records the other, and the server refuses to start with a mismatched pair.
+
+- `adopt` makes a new pair, for example of an existing store and a new database after the old database was lost.
+- `prune` deletes files that the database does not know.
+- `expire` deletes old videos.
 """
 
 import sys
@@ -16,14 +19,14 @@ from aiprod.cli.terminal import print_fields
 from aiprod.default_config import DEFAULT_CONFIG
 from aiprod_components.errors import InvalidRequestError
 
-storage = group("storage", help="The artifact store, when it is full, or after it or the database was lost or restored.")
+storage = group("storage", help="Free space in the artifact store, or repair it after the store or the database was lost or restored.")
 
 
 @storage.command()
 def adopt(config: Config = DEFAULT_CONFIG, as_json: AsJson = False) -> None:
     """Let the server start on a database and an artifact store that do not belong together.
 
-    No file is deleted. A server with the store's former database no longer starts on it.
+    No file is deleted. Afterwards, a server that uses the store's former database cannot start with this store.
     """
     from deployments.storage.pairing import Pairing
 
@@ -43,7 +46,7 @@ def prune(
 ) -> None:
     """Delete the stored videos, files and results that the database does not know.
 
-    Such files remain from a lost database, or are newer than a restored one. Files that AIPROD did not name are never deleted.
+    Such files remain when a database was lost, or was restored from an older backup. Only files that AIPROD has named are deleted.
     """
     if not (dry_run or yes or sys.stdin.isatty()):
         raise InvalidRequestError("a deletion cannot be undone; add --yes, or --dry-run to count first", field="yes")

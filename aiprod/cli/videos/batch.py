@@ -27,11 +27,11 @@ from aiprod_client.errors import AiprodClientError
 from aiprod_client.retries import Retries
 from aiprod_client.settings import VideoSettings
 
-ONE_RETRY = Retries(most=1)
-# Retries for long enough that the server can restart.
+ONE_RETRY = Retries(most=1)  # for requests that should fail quickly if there is no server
+# Enough retries to outlast a restart of the server.
 RETRIES_FOR_RESTART = Retries(most=round(RESTART_WAIT_SECONDS / Retries.longest_delay))
 SHOWN_MESSAGES = 5  # the most errors or warnings printed; results.csv has all
-# The most media files, and their total bytes, that one batch may upload: half of what a tenant may store by default.
+# The limits on the number and the total size of the media files that one batch uploads. Both are half of a tenant's default quota.
 MAX_MEDIA = 5000
 MAX_MEDIA_BYTES = 1_000_000_000
 UPLOAD_EXPIRY_SECONDS = 30 * 86_400  # uploads expire after 30 days, so that an abandoned batch does not fill the tenant's quota for good
@@ -61,9 +61,9 @@ def batch(
     """Make a video for each row of a file, while the server has nothing else to do. Options fill in what a row leaves out.
 
     Ctrl-C stops only the waiting, not the batch. Repeat the command to resume: it makes the videos that are missing or whose
-    rows have changed. Exit code 1: a row has no video.
+    rows have changed. The exit code is 1 if any row ends without a video.
     """
-    from aiprod.cli.videos.batch_rows import read_rows  # loads the pipelines, which other commands do without
+    from aiprod.cli.videos.batch_rows import read_rows  # imported late: it imports the pipelines, which other commands do not need
 
     refuse_stdout(output)
     rows = read_rows(

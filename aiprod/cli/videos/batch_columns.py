@@ -29,7 +29,7 @@ PROMPT_LIKE_COLUMN = re.compile(
     r"(?!n[ _-]|enhance|.*(neg|uncond))(?:[\w.-]*(prompt|caption)s?|[\w.-]+ (prompt|caption))(?:[ _-]?(text|en))?",
     re.IGNORECASE,
 )
-# For each request field, the other column names that unambiguously mean it, separated by spaces.
+# For each request field, a string of the other column names that mean it, separated by spaces. Ambiguous names are left out.
 COLUMN_NAMES = {
     "custom_id": "id",
     "negative_prompt": "negative neg_prompt n_prompt negative_prompts",
@@ -50,12 +50,14 @@ SYNONYMS = {
     # Also the field names of other video APIs.
     **{name: rule.ours for name, rule in other_clients.FIELDS.items() if isinstance(rule, Synonym)},
 }
-# The request fields that a column may set: the common ones, those of each pipeline, and those accepted from other video APIs.
+# The request fields that a column may set.
 FIELDS = {
     *("custom_id", "size", "aspect_ratio", *MEDIA_NAMES),
     *(VideoFields.model_fields.keys() - {"metadata"}),  # excluded: data sets use that column name for anything
+    # Each pipeline's fields, under the names that clients use (RENAMED), without those that clients cannot set (INTERNAL).
     *(RENAMED.get(name, name) for each in PIPELINES.values() for name in each.model_fields if name not in INTERNAL),
-    # Fields such as `style` and `quality` are excluded: in a table, such a column is the user's own.
+    # The fields of other video APIs, without those that never change the video (Neutral, Ignored), such as `style` and
+    # `quality`. A column with such a name holds the user's own data.
     *(name for name, rule in other_clients.FIELDS.items() if not isinstance(rule, Neutral | Ignored)),
 }
 # The fields whose cells stay strings.

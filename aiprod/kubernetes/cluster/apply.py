@@ -1,4 +1,8 @@
-"""Apply manifests with server-side apply, after checking their kinds, Secrets and preconditions, and after a dry run."""
+"""Apply manifests to a Kubernetes cluster with server-side apply, after checking that all of them can be applied.
+
+The cluster must know each object's kind, and have the Secrets and whatever else the pods need to start (`preconditions.py`).
+It must also accept the manifests in a dry run.
+"""
 
 import re
 from collections.abc import Iterator, Sequence
@@ -11,26 +15,31 @@ from aiprod.kubernetes.cluster.preconditions import unmet_preconditions
 from aiprod.kubernetes.cluster.variables import DIGESTS_MANAGER, add_digests, keep_digests, record_first_digests
 
 OPERATORS = {"ray.io": "KubeRay", "monitoring.coreos.com": "Prometheus' operator"}  # the operator that provides each API group
-KUBERAY = "kuberay-operator"  # KubeRay's name as a field manager
+KUBERAY = "kuberay-operator"  # the name under which KubeRay owns fields in server-side apply (its "field manager")
 
 
 class Change:
-    """Manifests that are ready to apply. Creating it runs all checks, changes nothing, and raises KubernetesError with every problem."""
+    """Manifests that have been checked and are ready to apply.
+
+    The constructor runs the checks, and changes nothing in the cluster. It raises one KubernetesError that lists the problems.
+    With `force`, applying takes over fields that another field manager owns.
+    """
 
     def __init__(self, server: ApiServer, manifests: Sequence[Manifest], *, force: bool) -> None:
         self._server = server
         self._manifests = manifests
         self._force = force
         self._resources = _resources(server, {manifest.api_version for manifest in manifests})  # how the cluster describes each kind
-        created = {manifest.name for manifest in manifests if manifest.kind == "Namespace"}  # namespaces that this change creates
+        new_namespaces = {manifest.name for manifest in manifests if manifest.kind == "Namespace"}
         problems = [*self._missing_kinds(), *self._missing_secrets(), *unmet_preconditions(server, manifests)]
-        problems = problems or list(self._refusals(created))  # the dry run, only if the checks have passed
+        problems = problems or list(self._refusals(new_namespaces))  # the dry run, only if the other checks have passed
         if problems:
             raise KubernetesError(f"nothing was applied: {'. '.join(problems)}")
 
     def apply(self) -> Iterator[Manifest]:
         """Apply one manifest after the other, and yield each when it is done."""
-        # Before any Secret changes, record hashes of the values that the running pods have; see `variables.py`.
+        # Before any Secret changes, record hashes of the running pods' environment variables. Comparing with those hashes
+        # later shows whether the variables have changed, which needs a new Ray cluster (see `variables.py`).
         for service in (each for each in self._manifests if each.kind == "RayService"):
             record_first_digests(self._server, namespace=service.namespace, name=service.name)
         for number, manifest in enumerate(self._manifests):

@@ -1,7 +1,8 @@
 """Detect whether a row of a dataset's table selects only a part (a time range or a crop) of its video file.
 
-Such rows are left out, since training does not cut files. But columns such as `start` often just say where a finished clip came
-from, and seldom name their unit. So their numbers are compared with the file's length and size.
+Training does not cut files, so it leaves out such rows. But a column such as `start` does not always select a part. Often the
+clip is already cut, and the column only says where it was in the original video. Such columns also seldom name their unit.
+To tell the two cases apart, the row's numbers are compared with the file's duration and size.
 """
 
 import re
@@ -10,7 +11,8 @@ from math import inf, isclose
 
 from aiprod_components.media.films import VideoFileInfo
 
-# Columns by which other trainers' tables select a part of a file. A column of RANGE_COLUMNS holds both the start and the end.
+# The columns with which tables made for other training tools select a part of a file.
+# Each of RANGE_COLUMNS holds both the start and the end.
 START_COLUMNS = ("start", "start_time", "start_sec", "start_seconds", "start_ms", "start_frame", "frame_start")
 END_COLUMNS = ("end", "end_time", "end_sec", "end_seconds", "end_ms", "end_frame", "frame_end")
 RANGE_COLUMNS = ("cut", "timestamp", "timestamps")
@@ -18,13 +20,15 @@ CROP_COLUMN = "crop"
 PART_COLUMNS = (*RANGE_COLUMNS, CROP_COLUMN, *START_COLUMNS, *END_COLUMNS)
 NUMBER = re.compile(r"-?\d+(?::\d+)*(?:\.\d+)?")  # also a time, such as 0:01:02.5
 DATE = re.compile(r"\d+[-/.]\d+[-/.]\d+")  # a cell with a date holds no time range
-TOLERANCE_SECONDS = 0.25  # a range matches the file's duration within this tolerance, since a cut snaps to a frame or a keyframe
-TOLERANCE_FRACTION = 0.1  # or within this fraction of the duration
-MIN_MILLISECONDS = 500  # a range whose end minus start is below this number is never read as milliseconds
+# A range counts as the whole file if its length differs from the file's duration by at most one of these tolerances.
+# The match is not exact, since a cut snaps to a frame or a keyframe.
+TOLERANCE_SECONDS = 0.25
+TOLERANCE_FRACTION = 0.1
+MIN_MILLISECONDS = 500  # a range without a unit may be in milliseconds only if its end minus its start is at least this
 
 
 def columns_selecting_part(cells: Mapping[str, str], info: VideoFileInfo) -> list[str]:
-    """Return the columns that select only a part of the file that `info` describes; none if the row means the whole file.
+    """Return the columns that select only a part of the file that `info` describes. An empty list means the whole file.
 
     `cells` has the row's text for each of `PART_COLUMNS` that the table has.
     """
@@ -37,17 +41,20 @@ def columns_selecting_part(cells: Mapping[str, str], info: VideoFileInfo) -> lis
     ranges: dict[tuple[str, ...], list[float]] = {
         (column,): numbers[column][:2] for column in RANGE_COLUMNS if len(numbers.get(column, ())) > 1
     }
-    start = next((column for column in START_COLUMNS if column in numbers), "")
-    end = next((column for column in END_COLUMNS if column in numbers), "")
-    if start or end:
-        ranges[tuple(filter(None, (start, end)))] = [numbers.get(start, [0.0])[0], numbers.get(end, [inf])[0]]
-    for names, (begins, stated_end) in ranges.items():
-        ends = stated_end if stated_end > begins else inf  # -1 and 0 stand for the file's end
-        # A range selects a part if it matches the file's duration in no possible unit, and starts inside the file in some unit.
-        units = _units_of(names[0], cells[names[0]], length=ends - begins, info=info)
-        ranges_in_seconds = [(begins * unit, ends * unit) for unit in units]
-        is_whole = any(_is_whole(*reading, info=info) for reading in ranges_in_seconds)
-        if not is_whole and any(at < info.seconds for at, _ in ranges_in_seconds):
+    start_column = next((column for column in START_COLUMNS if column in numbers), "")
+    end_column = next((column for column in END_COLUMNS if column in numbers), "")
+    if start_column or end_column:
+        # A missing start is 0, and a missing end is the end of the file.
+        start_and_end = [numbers.get(start_column, [0.0])[0], numbers.get(end_column, [inf])[0]]
+        ranges[tuple(filter(None, (start_column, end_column)))] = start_and_end
+    for names, (start, stated_end) in ranges.items():
+        end = stated_end if stated_end > start else inf  # an end of -1 or 0 stands for the file's end
+        # Try each unit that the numbers may be in: seconds, frames or milliseconds. A unit is given as its length in seconds.
+        units = _units_of(names[0], cells[names[0]], length=end - start, info=info)
+        ranges_in_seconds = [(start * unit, end * unit) for unit in units]
+        is_whole = any(_is_whole(*time_range, info=info) for time_range in ranges_in_seconds)
+        # A range that starts after the file's end in every unit cannot select a part of this file.
+        if not is_whole and any(start_seconds < info.seconds for start_seconds, _ in ranges_in_seconds):
             columns += names
     return columns
 

@@ -1,4 +1,7 @@
-"""Send training metrics to TensorBoard, Weights & Biases or trackio. Each is imported only when a recipe names it."""
+"""Send training metrics to an experiment tracker: TensorBoard, Weights & Biases or trackio.
+
+A tracker's library is imported only if the recipe (the run's settings) names it in `report_to`.
+"""
 
 from collections.abc import Callable, Mapping, Sequence
 from importlib import import_module
@@ -14,13 +17,13 @@ TrackerName = Literal["tensorboard", "wandb", "trackio"]
 
 
 class Tracker(Protocol):
-    """Receives a step's metrics."""
+    """Receives the metrics of one training step. `figures` maps each metric's name to its value."""
 
     def log(self, figures: Mapping[str, float], *, step: int) -> None: ...
 
 
 class TensorBoard:
-    """Logs to the subfolder `tensorboard` of the run."""
+    """Logs to the subfolder `tensorboard` of the run's folder."""
 
     def __init__(self, folder: Path) -> None:
         from torch.utils.tensorboard import SummaryWriter
@@ -34,7 +37,7 @@ class TensorBoard:
 
 
 class _Project:
-    """Logs to Weights & Biases, or to trackio, which has the same API."""
+    """Logs a run to the project "aiprod" in Weights & Biases, or in trackio, which has the same API. `library` is either module."""
 
     def __init__(self, library: Any, *, name: str, settings: Mapping[str, Any]) -> None:
         self._run: Any = library.init(project="aiprod", name=name, config=dict(settings))

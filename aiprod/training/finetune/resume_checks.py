@@ -1,6 +1,8 @@
 """Refuse to resume a fine-tuning run if its result would not be what the command asks for.
 
-That is so if the command trains something else, or if too few steps are left to learn clips or settings that have changed.
+A run is refused in two cases:
+- The command names another kind of training, trigger word or base weights than the run began with.
+- The clips or settings have changed, and too few steps are left to learn from the change.
 """
 
 import shlex
@@ -19,26 +21,30 @@ from aiprod_components.families.base import Family
 from aiprod_components.files.digests import digest_of_file
 from aiprod_components.hub.repositories import is_named
 
-STEP_INPUTS_KEY = "seen"  # key in a checkpoint: what `describe_step_inputs` returned for its last step
+STEP_INPUTS_KEY = "seen"  # under this key, a checkpoint stores the result of `describe_step_inputs` for its last step
 # Settings that may change on resuming, but do affect what is learnt.
 SCHEDULE_FIELDS = {"batch", "accumulation", "learning_rate", "warmup", "gradient_clip"}
-# Settings that are not compared, as they do not describe what is learnt.
+# Settings that `describe_step_inputs` leaves out, such as the device and paths, because they do not describe what is learnt.
 UNCOMPARED_FIELDS = {*(CHANGEABLE_FIELDS - SCHEDULE_FIELDS), *PATH_FIELDS, "name", "model", "directory"}
-BASE_WEIGHTS_KEY = "the model's weights"  # key in the result of `describe_step_inputs`; also used in messages
+BASE_WEIGHTS_KEY = "the model's weights"  # the key of the weights' digest in `describe_step_inputs`; messages show this text too
 
 
 def steps_taken(recipe: TuningRecipe, family: Family, *, folder: Path) -> dict[str, int]:
-    """Return each denoiser's last saved step. The key is the denoiser's label, or the run's name if the model has only one."""
+    """Return the last saved step of each denoiser ("expert") that the run trains.
+
+    Wan 2.2 A14B has two experts, with the keys `high_noise` and `low_noise`. A model's only denoiser has the run's name as its key.
+    """
     return {expert.label or recipe.name: saved_step(folder / expert.label) for expert in experts_of(recipe, family)}
 
 
 def describe_step_inputs(recipe: TuningRecipe, family: Family) -> dict[str, Any]:
     """Return everything except the clips that determines a step's result.
 
-    That is the settings, and a digest of the base weights if they are in a local folder, where another run may
+    The result has the settings. If the base weights are in a local folder, it also has their digest, because another run may
     overwrite them.
     """
     inputs = recipe.model_dump(mode="json", exclude=UNCOMPARED_FIELDS)
+    # `is_named` is true for a name on the Hugging Face Hub, and false for a local path.
     if (weights := recipe.denoiser or recipe.weights) is not None and not is_named(weights):
         file = family.file_of(family.networks_of("denoiser")[0], Path(weights))
         inputs[BASE_WEIGHTS_KEY] = digest_of_file(file) if file.is_file() else None
@@ -46,14 +52,13 @@ def describe_step_inputs(recipe: TuningRecipe, family: Family) -> dict[str, Any]
 
 
 def check_same_training(recipe: TuningRecipe, begun: TuningRecipe, *, folder: Path) -> None:
-    """Raise InvalidRequestError if `recipe` has another kind, trigger or base weights than `begun`, the recipe of the run in `folder`.
+    """Raise InvalidRequestError if `recipe` has another kind, trigger word or base weights than the run in `folder`.
 
-    This catches commands that differ by omitting an option that the run was begun with.
+    `begun` is the recipe with which that run began. The check also catches a command that omits one of those options.
     """
     differing = [name for name in ("kind", "trigger") if getattr(recipe, name) != getattr(begun, name)]
-    new_weights, old_weights = (
-        each.weights and each.weights.partition("@")[0] for each in (recipe, begun)
-    )  # the hub may have a newer commit
+    # Compare the names without their `@commit`, since the hub may have a newer commit by now.
+    new_weights, old_weights = (each.weights and each.weights.partition("@")[0] for each in (recipe, begun))
     if old_weights is not None and new_weights != old_weights and not is_same_path(recipe.weights, begun.weights):
         differing.append("weights")
     if differing:

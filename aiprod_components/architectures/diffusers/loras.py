@@ -1,6 +1,7 @@
-"""Read LoRAs for diffusers models, whose layers may be named as in diffusers or as in the original Wan and FLUX.1 code.
+"""Read LoRA files for diffusers models, and match the files' layer names to the model's layers.
 
-Files with any other naming are converted by diffusers' own LoRA loader, which takes seconds to import.
+A file may name its layers as diffusers does, or as the original code of Wan, FLUX.1 or Z-Image does. Such files are read
+directly. Other files are converted by diffusers' own LoRA loader, which is the last resort because it takes seconds to import.
 """
 
 import re
@@ -13,10 +14,10 @@ from aiprod_components.architectures.hf.original_names import OriginalNames
 from aiprod_components.lora.headers import Layout, read_layout
 from aiprod_components.lora.layers import LayerNames, Shapes, rename
 
-# Diffusers' LoRA loader classes for the models that have Wan's layers.
+# A model has Wan's layers if its diffusers pipeline uses one of these LoRA loader classes.
 WAN_LOADERS = ("WanLoraLoaderMixin", "SkyReelsV2LoraLoaderMixin")
-# Matches the layers that only some versions of Wan have. They are optional in a LoRA, because people use the LoRAs of
-# one version with another.
+# Matches the layers that only some versions of Wan have. A LoRA may name such a layer even if the model lacks it, because
+# people use the LoRAs of one version with another.
 OPTIONAL_WAN_LAYERS = re.compile(r"[kv]_img|img_emb|add_[kv]_proj|norm_added|image_embedder|vace|patch_embedding|gate_compress|proj_l$")
 # Regex replacements, applied in order, that turn a layer's name in diffusers into its original Wan name.
 WAN_NAMES = {
@@ -42,8 +43,8 @@ WAN_NAMES = {
     r"proj_in": "before_proj",
     r"proj_out": "after_proj",
 }
-FLUX_LOADER = "FluxLoraLoaderMixin"
-# The same replacements for FLUX.1.
+FLUX_LOADER = "FluxLoraLoaderMixin"  # diffusers' LoRA loader class for FLUX.1
+# Regex replacements, applied in order, that turn a layer's name in diffusers into its original FLUX.1 name.
 FLUX_NAMES = {
     r"^(single_.*)\.(attn\.to_[qkv]|proj_mlp)$": r"\1.linear1",
     r"^(single_.*)\.proj_out$": r"\1.linear2",

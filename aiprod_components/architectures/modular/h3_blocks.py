@@ -32,20 +32,24 @@ class H3Speedups:
             block.attn.set_processor(H3Attention())
 
     def begin_pass(self, transformer: Any, values: Values, *, grid: tuple[int, ...]) -> None:
-        """Tell sparse attention the token order: text, then given frames or references, then the new audio, then the new video."""
+        """Tell sparse attention how the tokens of the next forward pass are ordered.
+
+        The order is: text, conditioning (the request's frames or reference media), generated audio, generated video.
+        `values` has the variables of diffusers' denoising loop. `grid` is the video's frames, height and width in tokens.
+        """
         if (sparse := getattr(transformer, "sparse", None)) is None:
             return
-        # Count the tokens of each run. Conditioning is whatever is not text, new audio or new video.
-        text = len(values["text_indices"])
-        audio = len(values["audio_indices"]) - values["num_condition_audio_rows"]
-        conditioning = len(values["position_ids"]) - text - audio - math.prod(grid)
-        sparse.begin(grid, values["position_ids"].device, before=(text, conditioning, audio))
+        num_text = len(values["text_indices"])
+        num_audio = len(values["audio_indices"]) - values["num_condition_audio_rows"]
+        # Every token that is not text, generated audio or generated video is conditioning.
+        num_conditioning = len(values["position_ids"]) - num_text - num_audio - math.prod(grid)
+        sparse.begin(grid, values["position_ids"].device, before=(num_text, num_conditioning, num_audio))
 
     def shard_attention(self, block: Any, shards: Shards) -> None:
         block.attn.set_processor(H3Attention(shards, backend=block.attn.processor._attention_backend))
 
     def shard_arguments(self, shards: Shards, arguments: tuple[Any, ...]) -> tuple[Any, ...]:
-        """Return a block's other arguments, with the per-token ones (`groups` and RoPE) cut to this rank's shard."""
+        """Return the arguments of `H3Block.forward` after `tokens`, with `groups` and `rotation` cut to this rank's tokens."""
         time, groups, rotation = arguments
         return time, shards.of(groups, dim=0), tuple(shards.of(part, dim=0) for part in rotation)
 
@@ -54,7 +58,11 @@ class H3Block(FusedBlock):
     """A fused replacement for one of diffusers' H3 blocks: self-attention, then a SwiGLU feed-forward."""
 
     def forward(self: Any, tokens: Tensor, time: Tensor, groups: Tensor, rotation: Rotation) -> Tensor:
-        """Run the block. A token is modulated by its group: the tokens of one modality, such as audio, with one noise level."""
+        """Run the block.
+
+        Tokens of the same modality (such as audio) and noise level form a group, which shares one AdaLN modulation.
+        `groups` has each token's group index, `time` the embeddings of the noise levels, and `rotation` RoPE's cos and sin.
+        """
         shift, scale, gate, ffn_shift, ffn_scale, ffn_gate = (by_group[None] for by_group in self.adaln_proj(time))
         attention_norm = Norm("rms", self.norm1.eps, self.norm1.weight, shift, scale)
         ffn_norm = Norm("rms", self.norm2.eps, self.norm2.weight, ffn_shift, ffn_scale)

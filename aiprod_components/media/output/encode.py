@@ -22,8 +22,8 @@ from aiprod_components.media.output.options import Encoding
 from aiprod_components.tensors import Frames, Waveform
 from aiprod_components.values import exact_rate
 
-# The encoding of videos that a model reads again, such as control videos. It is fixed, so that no config changes
-# them.
+# The encoding of videos that become a model's input, such as control videos. It is fixed, so that the server's config
+# cannot change what the model sees.
 MODEL_INPUT_ENCODING = Encoding(video_preset="medium")
 
 # FFmpeg's default AAC coder is used. Its `fast` coder takes a third less time, but distorts loud tones.
@@ -38,7 +38,7 @@ STILL_OPTIONS: dict[str, dict[str, int]] = {"webp": {"lossless": True}, "jpeg": 
 
 
 def encode_mp4(frames: Frames) -> bytes:
-    """Encode the first clip of the batch. Height and width must be even, as in every latent grid."""
+    """Encode the first clip of the batch. Height and width must be even, which holds for every generated video."""
     return encode_chunks([frames.pixels], frame_rate=frames.frame_rate)
 
 
@@ -54,7 +54,7 @@ def encode_chunks(
     The audio is cut or padded with silence to the length of the frames. The default encoding is `MODEL_INPUT_ENCODING`.
     """
     encoder = encoder or Encoder(MODEL_INPUT_ENCODING)
-    chunks, height, width = peek_size(chunks)
+    chunks, height, width = peek_size(chunks)  # reads the size from the first chunk; the returned iterator still yields that chunk
     threads = threads_for(height=height, width=width)
     with tempfile.TemporaryDirectory() as folder:
         # A real file, since FFmpeg reads the output again to move the index to the front (faststart).

@@ -1,7 +1,8 @@
 """Define the audio VAE, which encodes stereo log-mel spectrograms as latents and decodes them again.
 
-Convolutions run over time only. The mel bands of both stereo channels serve as their input channels, because a sound
-that is shifted in pitch is a different sound.
+Convolutions run over time only, and the mel bands of both stereo channels are their input channels. Convolving over the bands
+would treat a pattern alike at every pitch, but a sound that is shifted in pitch is a different sound.
+
 Each latent covers `AudioVAEConfig.compression` frames of the spectrogram.
 """
 
@@ -21,8 +22,9 @@ LOG_MEL_SCALE = 3.0
 
 
 class ResidualBlock(nn.Module):
-    """Two convolutions over time. The norm is over channels only, so an excerpt is encoded as it would be within the
-    whole audio.
+    """Two convolutions over time, with a skip connection.
+
+    The norm is over channels only, not over time. So an excerpt is encoded as it would be within the whole audio.
     """
 
     def __init__(self, width: int) -> None:
@@ -33,6 +35,7 @@ class ResidualBlock(nn.Module):
         nn.init.zeros_(self.conv2.weight)
 
     def forward(self, x: Float[Tensor, "B W T"]) -> Float[Tensor, "B W T"]:
+        # LayerNorm takes the channels (W) as the last dimension, hence the two transposes.
         return x + self.conv2(F.silu(self.conv1(F.silu(self.norm(x.transpose(1, 2)).transpose(1, 2)))))
 
 
@@ -46,14 +49,15 @@ class AudioVAE(nn.Module):
         super().__init__()
         self.config = config
         width = config.width
-        values = STEREO_CHANNELS * config.bands
-        encoder: list[nn.Module] = [nn.Conv1d(values, width, 3, padding=1), ResidualBlock(width)]
+        stereo_bands = STEREO_CHANNELS * config.bands
+        encoder: list[nn.Module] = [nn.Conv1d(stereo_bands, width, 3, padding=1), ResidualBlock(width)]
         decoder: list[nn.Module] = [nn.Conv1d(config.latent_channels, width, 3, padding=1), ResidualBlock(width), ResidualBlock(width)]
-        for _ in range(config.halvings):
+        for _ in range(config.halvings):  # the encoder halves the number of frames, and the decoder doubles it
             encoder += [nn.Conv1d(width, width, 4, stride=2, padding=1), ResidualBlock(width)]
             decoder += [nn.ConvTranspose1d(width, width, 4, stride=2, padding=1), ResidualBlock(width)]
+        # The encoder outputs a mean and a log variance for each latent channel.
         self.encoder = nn.Sequential(*encoder, nn.SiLU(), nn.Conv1d(width, 2 * config.latent_channels, 3, padding=1))
-        self.decoder = nn.Sequential(*decoder, nn.SiLU(), nn.Conv1d(width, values, 3, padding=1))
+        self.decoder = nn.Sequential(*decoder, nn.SiLU(), nn.Conv1d(width, stereo_bands, 3, padding=1))
         # Statistics of the latents per channel, measured after training: diffusion needs them at a standard deviation of 1.
         self.register_buffer("mean", torch.zeros(config.latent_channels))
         self.register_buffer("std", torch.ones(config.latent_channels))

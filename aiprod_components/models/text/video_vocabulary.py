@@ -1,6 +1,7 @@
 """Find filming terms in a prompt ("dolly zoom", "golden hour"), and return each with its id.
 
-The ids are rows of a learned embedding, which is added to the prompt's tokens at the characters of the term.
+Each id selects a row of a learned embedding table. The text encoder adds that row to the tokens that spell the term.
+The terms and their ids are listed in `video_vocabulary.toml`.
 """
 
 import re
@@ -10,7 +11,7 @@ from functools import cache
 from importlib.resources import files
 
 NUM_TERMS = 500
-# The range of ids of each topic (a "band"), which is one table of the file.
+# The ids of each topic. A topic is called a "band", and has one table in the TOML file.
 BANDS: dict[str, range] = {
     "camera": range(100),
     "lighting": range(100, 200),
@@ -25,7 +26,7 @@ _JOINT = re.compile(r"[\s_-]+")  # what joins the words of a term; all of these 
 
 @dataclass(frozen=True)
 class TermMatch:
-    """A term's id (`term`), and the characters [start, end) of a text at which it was found."""
+    """A term that was found in a text: `text[start:end]` spells it, and `term` is its id."""
 
     start: int
     end: int
@@ -33,10 +34,11 @@ class TermMatch:
 
 
 def match_terms(text: str) -> list[TermMatch]:
-    """Return the terms in a text from left to right. Where terms overlap, the longest wins, and among equally long
-    ones the first.
+    """Return the terms in a text from left to right.
+
+    Where terms overlap, the longest wins. Among equally long terms, the leftmost wins.
     """
-    ids, first_words, max_words = _index()
+    ids, first_words, max_words = _index()  # each term's id, the words that begin a term, and the most words in a term
     words = [word.span() for word in _WORD.finditer(text)]
     found: list[TermMatch] = []
     for number, (start, end) in enumerate(words):
@@ -46,6 +48,7 @@ def match_terms(text: str) -> list[TermMatch]:
             if (term := ids.get(_key(text[start:stop]))) is not None:
                 found.append(TermMatch(start, stop, term))
     taken: list[TermMatch] = []
+    # `start - end` is the negative length, so the longest matches come first.
     for match in sorted(found, key=lambda match: (match.start - match.end, match.start)):
         if all(match.end <= other.start or other.end <= match.start for other in taken):
             taken.append(match)

@@ -1,4 +1,8 @@
-"""Create a rank's torch.distributed subgroups, and track which of them is computing."""
+"""Create the torch.distributed subgroups of a replica's ranks, and track the subgroup with which a thread is computing.
+
+Subgroups let a replica work on several videos at once. For example, 4 ranks can split into two subgroups of 2.
+Each rank belongs to one subgroup of each size: rank 3 is in {0, 1, 2, 3}, in {2, 3} and in {3}.
+"""
 
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -17,13 +21,14 @@ from aiprod_components.stages.distributed.subgroup_sizes import subgroup_sizes, 
 
 @dataclass(eq=False)
 class Subgroup:
-    """A process group that this rank belongs to, linked to this rank's subgroup of the next smaller size (`smaller`)."""
+    """A process group that this rank belongs to. `smaller` is this rank's subgroup of the next smaller size."""
 
     group: dist.ProcessGroup
     device: torch.device
     smaller: "Subgroup | None"
-    is_connected: bool = False  # whether NCCL has allocated its buffers, which it does at the first exchange
-    exchanges: PromisedExchanges = field(default_factory=PromisedExchanges)  # the all-to-alls that need no vote
+    is_connected: bool = False  # whether NCCL has allocated the group's buffers, which it does when the ranks first communicate
+    # Before an all-to-all, the ranks check that none of them has failed. This tracks the all-to-alls that may skip the check.
+    exchanges: PromisedExchanges = field(default_factory=PromisedExchanges)
 
     def descend(self) -> Iterator["Subgroup"]:
         """Yield this subgroup and all smaller ones."""
@@ -35,8 +40,9 @@ class Subgroup:
         return next(each for each in self.descend() if each.group.size() == size)
 
     def abort(self) -> None:
-        """Abort this subgroup and all smaller ones in parallel. A single abort may wait for a kernel that is stuck in
-        another group.
+        """Abort this subgroup and all smaller ones.
+
+        The aborts run in parallel, because aborting one group may wait for a kernel that is stuck in another group.
         """
         groups = [each.group for each in self.descend()]
         with ThreadPoolExecutor(len(groups), "abort") as threads:
@@ -48,11 +54,16 @@ _computing = ContextVar[Subgroup | None]("computing", default=None)  # the subgr
 
 
 def make_subgroups(whole: dist.ProcessGroup, device: torch.device, *, timeout: timedelta) -> Subgroup:
-    """Return the whole group, with this rank's subgroups in it. All ranks must call this."""
+    """Create the subgroups of every size, and return the largest: `whole`, the group of all ranks.
+
+    This rank's other subgroups are reached through `smaller`. All ranks must call this function.
+    """
     smaller = None
-    for size in subgroup_sizes(whole.size())[:-1]:
+    for size in subgroup_sizes(whole.size())[:-1]:  # in rising order, without the size of `whole`
+        # PyTorch requires every rank to create every group, even the groups that the rank is not in.
         groups = [dist.new_group(list(ranks), timeout=timeout) for ranks in subgroups_of(whole.size(), size)]
-        smaller = Subgroup(cast(dist.ProcessGroup, groups[whole.rank() // size]), device, smaller, is_connected=size == 1)
+        own_group = cast(dist.ProcessGroup, groups[whole.rank() // size])
+        smaller = Subgroup(own_group, device, smaller, is_connected=size == 1)  # a single rank has nothing to connect to
     return Subgroup(whole, device, smaller, is_connected=True)
 
 

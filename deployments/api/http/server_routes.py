@@ -1,4 +1,7 @@
-"""Define the HTTP routes that report on the server: its graph, timelines, analytics, metrics and health."""
+"""Define the HTTP routes that report on the server: its graph, timelines, analytics, metrics and health.
+
+The graph shows each model's stages with their replicas and queues. A timeline shows when each step of a job waited and ran.
+"""
 
 from collections.abc import Awaitable, Callable, Container, Sequence
 from dataclasses import dataclass
@@ -30,7 +33,7 @@ class ClusterStatus:
     readiness: Callable[[], Awaitable[dict[str, Any]]]  # returns the body of GET /readyz
     graph: Callable[[], Awaitable[Graph]]  # returns the body of GET /v1/graph
     metrics: Callable[[], Awaitable[bytes]]  # returns the body of GET /metrics
-    sent_steps: FindSteps  # returns the steps that the dispatchers have sent to stages, for the given job ids
+    sent_steps: FindSteps  # takes job ids, and returns the steps of those jobs that the dispatchers have sent to stages
     allowed_origins: Sequence[str] = ()  # other sites whose pages may call the API (see `access.py`)
     public_url: str | None = None  # the URL at which clients reach the server (see `proxies.py`)
     cancelled_as: str = "cancelled"  # the status that responses show for a cancelled job
@@ -44,14 +47,17 @@ class ServerRoutes:
         self._cluster = cluster
 
     def routes(self) -> list[Route]:
+        # Describe each route's responses for the OpenAPI document.
         graph = openapi_responses({JSON: schema_ref("Graph")})
         timelines = openapi_responses({JSON: schema_ref("TimelineList")})
         timeline = openapi_responses({JSON: schema_ref("Timeline")}, 404)
         analytics = openapi_responses({JSON: schema_ref("Analytics")})
         metrics = openapi_responses({PROMETHEUS: {"type": "string"}})
+        # The health routes take only the entry for status 200, without the errors that the other routes have in common.
         alive = openapi_responses({JSON: schema_ref("Liveness")})[200]
         ready = openapi_responses({JSON: schema_ref("Readiness")})[200]
         unready = {**ready, "description": "An application starts or has failed."}
+        # A route's fourth argument is the scope that an API key needs. None opens the route to everyone.
         return [
             Route("GET", "/v1/graph", self.get_graph, READ, graph),
             Route("GET", "/v1/timelines", self.list_timelines, READ, timelines),

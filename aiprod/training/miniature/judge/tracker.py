@@ -1,7 +1,11 @@
 """Recognize the shape of each object in a synthetic clip, and track its pose over time.
 
-A fully visible object is compared with templates around its centre of mass. One that is cut off or occluded is fitted by drawing
-it. Lengths are fractions of the frame's height, and the frame's centre is the origin, as in `world/scenes.py`.
+This package, the judge, uses the tracks to check that a generated clip shows the shapes and motions of its prompt.
+
+A fully visible object is compared with a template of each shape, placed at the object's centre of mass.
+For an object that is cut off or occluded, the tracker draws a shape and adjusts its pose until the drawing matches the frame.
+
+Lengths are fractions of the frame's height, and the frame's centre is the origin, as in `world/scenes.py`.
 """
 
 import math
@@ -20,7 +24,8 @@ from aiprod.training.miniature.judge.segmentation import ObjectMask, dilate, kee
 from aiprod.training.miniature.world.render import SHAPE_DISTANCES
 from aiprod.training.miniature.world.scenes import SHAPES
 
-# Gaussian blurs to try, from sharp as rendered to unusable; sigma in pixels of a frame 64 pixels high.
+# A generated clip may be blurred, so shapes are matched at each of these Gaussian blurs. The values are sigmas, in pixels of
+# a frame 64 pixels high. The first is as sharp as a rendered clip, and the last is too blurred to be of use.
 BLUR_SIGMAS = (0.4, 0.7, 1.0, 1.4, 2.0, 2.8)
 OCCLUSION_MARGIN = 1  # pixels around an occluding object in which its colour mixes with others
 EDGE_WIDTH = 1.2  # width in pixels of a rendered edge
@@ -28,8 +33,9 @@ EDGE_WIDTH = 1.2  # width in pixels of a rendered edge
 SYMMETRY = {"ball": 0, "square": 4, "triangle": 3, "star": 5, "ring": 0, "cross": 4}
 _ANGLES = 72  # shapes are compared on a polar grid with this many angles
 _RINGS = 14  # number of rings of the polar grid
-_GRID_RADIUS = 1.75  # extent of the polar grid, relative to the radius of a disc that has the shape's area
-# The blurs of the shape templates, as sigma relative to the radius of that disc.
+# The next two constants are multiples of the "disc radius": the radius of a disc that has the same area as the shape.
+_GRID_RADIUS = 1.75  # the radius of the polar grid
+# The sigmas of the Gaussian blurs with which the templates are prepared.
 _RELATIVE_BLURS = tuple(0.03 * 1.25**step for step in range(14))
 
 
@@ -43,8 +49,8 @@ class Track:
     poses: Float[Tensor, "T 4"]
     mass: Float[Tensor, " T"]  # the object's visible area, in pixels of a frame 64 pixels high
     fraction: Float[Tensor, " T"]  # visible fraction of the object
-    hidden: Bool[Tensor, "T H W"]  # pixels where the other object may occlude this one
-    misfit: Float[Tensor, " T"]  # pixels that differ clearly from the ideal shape, relative to its area
+    hidden: Bool[Tensor, "T H W"]  # pixels where the clip's second object, if it has one, may occlude this object
+    misfit: Float[Tensor, " T"]  # the number of pixels that differ clearly from the ideal shape, divided by the shape's area
     blur: float  # sigma in pixels; 0 if the object is never fully visible
     doubt: float  # fraction of the frames that look more like another shape
 
@@ -53,11 +59,13 @@ class Track:
 @cache
 def shape_area(shape: str) -> float:
     """Return the area of a shape of radius 1."""
+    # Sample the square from -1 to 1, whose area is 4, at 1024 x 1024 points. Inside the shape, the signed distance is negative.
     grid = (torch.arange(1024) + 0.5) / 512 - 1
     return 4 * (SHAPE_DISTANCES[shape](grid[None, :], grid[:, None]) < 0).float().mean().item()
 
 
 def _grid(height: int, width: int) -> tuple[Tensor, Tensor]:
+    """Return the x (a row) and the y (a column) of the pixels' centres, in frame heights from the frame's centre."""
     return ((torch.arange(width) + 0.5 - width / 2) / height)[None, :], ((torch.arange(height) + 0.5) / height - 0.5)[:, None]
 
 

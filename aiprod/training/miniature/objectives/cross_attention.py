@@ -1,6 +1,7 @@
 """Compare prompt embeddings by the outputs that a trained backbone's cross-attention layers compute from them.
 
-This lets a text encoder be retrained so that existing backbones still understand it.
+The training of the text encoder (`text.py`) uses this as a loss, so that existing backbones still understand the new encoder.
+A backbone is the network of a denoiser or refiner.
 """
 
 import random
@@ -22,7 +23,7 @@ from aiprod_components.models.aiprod_v2.backbone import BackboneConfig, CrossAtt
 from aiprod_components.models.checkpoint import load_model
 from aiprod_components.values import VideoShape
 
-VIDEO = VideoShape(33, 64, 64, FRAME_RATE)  # the shape of the clips that the backbone denoises
+VIDEO = VideoShape(33, 64, 64, FRAME_RATE)  # the backbone denoises clips of 33 frames at 64x64 pixels
 NUM_CLIPS = 8  # attention queries are recorded from this many clips
 NUM_QUERIES = 64  # each comparison samples this many of the recorded queries
 
@@ -30,7 +31,7 @@ NUM_QUERIES = 64  # each comparison samples this many of the recorded queries
 class CrossAttentionProbe:
     """Holds a backbone's cross-attention layers, and the queries that those layers received while it denoised a few clips.
 
-    `name` is the backbone's file in the folder `weights`, such as "denoiser".
+    The backbone is loaded from `weights / name`, where `name` is for example "denoiser".
     """
 
     def __init__(self, name: str, *, weights: Path, device: torch.device) -> None:
@@ -47,13 +48,14 @@ class CrossAttentionProbe:
         *,
         rng: random.Random,
     ) -> Float[Tensor, ""]:
-        """Return the mean squared difference between a random layer's outputs for `embeds` and for the target embeddings `target`.
+        """Return the mean squared difference between a random layer's outputs for `embeds` and for `target`.
 
-        The result is divided by the variance of the target outputs over the batch, so about 1 means unrelated
-        captions.
+        The difference is divided by the variance of the target's outputs over the batch. So 0 is a perfect match, and 1 is
+        no better than ignoring the caption and always giving the mean output.
         """
         layer, recorded = rng.choice(list(zip(self._layers, self._queries, strict=True)))
         queries = recorded[rng.sample(range(len(recorded)), NUM_QUERIES)].expand(len(embeds), -1, -1)
+        # `self._backbone.text` is the linear layer that projects prompt embeddings to the backbone's width.
         with torch.no_grad():
             target_output = layer(queries, self._backbone.text(target), target_mask)
         variance = (target_output - target_output.mean(dim=0)).square().mean()
@@ -61,7 +63,7 @@ class CrossAttentionProbe:
 
     @torch.no_grad()
     def read(self, embeds: Float[Tensor, "B S E"], mask: Bool[Tensor, "B S"], *, queries: int) -> Float[Tensor, "B L A"]:
-        """Return each layer's output for a fixed sample of `queries` queries."""
+        """Return each layer's output for a fixed sample of the recorded queries. `queries` is the size of that sample."""
         text = self._backbone.text(embeds)
         picked = random.Random(0).sample(range(len(self._queries[0])), queries)
         pairs = zip(self._layers, self._queries, strict=True)

@@ -1,10 +1,11 @@
-"""Train the miniature's text encoder, so that a small classifier can recover each attribute of a caption from its embeddings.
+"""Train the text encoder of the miniature (the demo model).
 
-Attributes such as shape and colour are called slots.
+A caption states attributes such as shape and colour, which are called "slots". In the main loss, a small classifier must
+recover each slot's value from the caption's embeddings.
 
-A second loss keeps already trained backbones (the "readers") working. It compares their cross-attention outputs for
-two inputs: a caption in any language through the new encoder, and the same caption in English through the old
-encoder.
+A second loss keeps already trained denoisers and refiners (the "readers") working with the new encoder. It compares their
+cross-attention outputs for two inputs: a caption in any language through the new encoder, and the same caption in English
+through the old encoder.
 """
 
 import random
@@ -34,7 +35,7 @@ from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.models.aiprod_v2.text_encoder import TextEncoder, TextEncoderConfig, make_tokenizer, published_config
 from aiprod_components.models.checkpoint import load_model, save_model
 
-MEANING_SCALE = 3.0  # factor on the initial word embeddings, which come from `find_meanings`
+MEANING_SCALE = 3.0  # multiplies the initial word embeddings, which `word_meanings.py` computes and calls "meanings"
 UNSTATED_LABEL = 0  # the classifier's label for a slot that the caption does not state; a slot's value k has label k + 1
 
 
@@ -44,15 +45,15 @@ class TextRecipe(BaseRecipe):
     component: Literal["text_encoder"]
     model: TextEncoderConfig | None = None
     pretrained: str | None = None  # a T5 or mT5 to start from, instead of `model`: a name on the hub, "default", or a folder
-    # Trained backbones that must understand the new embeddings. If there are any, training starts from the old encoder's weights.
+    # The readers, such as "denoiser". If there are any, training starts from the old encoder's weights.
     readers: tuple[str, ...] = ()
     reading_weight: float = Field(default=1.0, gt=0)  # weight of the readers' loss
-    scenes_for_words: PositiveInt = 800  # scenes captioned in every language, to initialize the word embeddings
+    scenes_for_words: PositiveInt = 800  # this many scenes are captioned in every language, to initialize the word embeddings
     batch: PositiveInt
     pass_size: PositiveInt  # captions per forward pass; a batch is sorted by length and split into such passes
-    mix: SceneMix
+    mix: SceneMix  # the distribution of the captioned scenes
     english_share: float = Field(ge=0, le=1)  # fraction of the captions in English
-    drop: float = Field(ge=0, le=1)  # max probability that a caption omits an attribute
+    drop: float = Field(ge=0, le=1)  # a caption omits each attribute with a probability that is drawn from 0 to `drop`
 
     @model_validator(mode="after")
     def _check_model(self) -> Self:
@@ -62,16 +63,18 @@ class TextRecipe(BaseRecipe):
 
 
 class SlotClassifier(nn.Module):
-    """Predicts every slot: a learned query attends to the prompt embeds, and a linear layer names the value."""
+    """Predicts each slot's value: the slot's learned query attends to the prompt embeddings, and a linear layer classifies the result."""
 
     def __init__(self, encoder: TextEncoder) -> None:
         super().__init__()
         self.encoder = encoder
         width = encoder.config.output_width
         self.queries = nn.Parameter(torch.randn(len(SLOTS), width) * width**-0.5)
+        # One linear layer for each slot. Its extra class is UNSTATED_LABEL.
         self.values = nn.ModuleList([nn.Linear(width, len(values) + 1) for values in SLOTS.values()])
 
     def read(self, embeds: Float[Tensor, "B S E"], mask: Bool[Tensor, "B S"]) -> list[Float[Tensor, "B V"]]:
+        """Return the logits of each slot's labels."""
         scores = einsum(embeds, self.queries, "b s e, n e -> b n s").masked_fill(~mask[:, None], float("-inf"))
         gathered = scores.softmax(dim=-1).to(embeds.dtype) @ embeds
         return [layer(gathered[:, n]) for n, layer in enumerate(self.values)]

@@ -1,4 +1,8 @@
-"""Format the miniature's quality figures as tables for benchmarks/miniature.md, and its contact sheets as docs/quality.md."""
+"""Write the measured quality of the miniature (the demo model) as Markdown.
+
+The metrics become tables for benchmarks/miniature.md. The page docs/quality.md shows contact sheets, which are images with
+several frames of a clip side by side. The "judge" is the program in `judge/` that recognizes what a clip shows.
+"""
 
 import re
 from collections.abc import Callable
@@ -11,7 +15,8 @@ INTRODUCTION = """# Contact sheets of the miniature
 Written by `make quality`; do not edit it. These are clips from [the measurement of its quality](../benchmarks/miniature.md),
 each with its prompt and the judge's verdict.
 """
-# The measures that share the table on prompt following, each with the title of its row.
+# Each of these measurements is one row of the table "Prompt following". The values are the rows' titles.
+# "30 + 3 steps" means 30 sampler steps in stage 1, and 3 in stage 2.
 PROMPT_FOLLOWING_ROWS = {
     "english": "English, two stages, 30 + 3 steps",
     "unseen_combinations": "shape and colour never rendered together in training",
@@ -21,7 +26,7 @@ PROMPT_FOLLOWING_ROWS = {
     "eight_steps": "8 + 3 steps",
     "one_stage": "one stage at 128x128, 30 steps",
 }
-# The Markdown template of each measure's section. Its last line is the format of one table row, and is repeated for each row.
+# The Markdown template of each section. A template's last line formats one table row, and is repeated for each row.
 SECTIONS = {
     "reconstruction": """## VAE reconstruction (goal: SSIM ≥ 0.98)
 

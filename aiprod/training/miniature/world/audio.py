@@ -1,4 +1,4 @@
-"""Synthesize the stereo audio of a synthetic scene.
+"""Synthesize the stereo audio of a synthetic scene, as training data for the miniature (the demo model).
 
 Bounces click, the pitch of a moving object follows its height, and a quiet hum identifies the background's pattern. Each object
 is panned by its position in the scene, whatever the camera does.
@@ -15,12 +15,12 @@ from aiprod.training.miniature.world.scenes import BOUNCE_PERIOD, HEADINGS, MOTI
 CLICK_PITCH = 2400.0  # Hz
 CLICK_DECAY = 0.008  # decay time in seconds
 CLICK_LEVEL = 0.6  # peak amplitude
-TONE_PITCH = 220.0  # pitch in Hz of an object that moves at the frame's bottom
-TONE_OCTAVES = 2.0  # the pitch rises by this many octaves up to the frame's top
+TONE_PITCH = 220.0  # pitch in Hz of a moving object when it is at the bottom of the frame
+TONE_OCTAVES = 2.0  # at the top of the frame, the pitch is this many octaves higher
 TONE_LEVEL = 0.15  # peak amplitude
 FADE_SECONDS = 0.02  # seconds in which tones fade in, since an abrupt start would click
 AMBIENCE_LEVEL = 0.03  # amplitude of the background's hum
-# For each pattern: the hum's pitch in Hz, and how often per second its volume swells.
+# For each background pattern: the hum's pitch in Hz, and how often per second its volume swells.
 AMBIENCES: dict[str, tuple[float, float]] = {
     "plain": (70.0, 0.0),
     "stripes": (110.0, 4.0),
@@ -36,9 +36,10 @@ def bounces_in(scene: Scene, *, num_frames: int, frame_rate: float) -> list[tupl
     for thing in scene.things:
         if thing.motion == "bounces":
             period = BOUNCE_PERIOD[thing.speed]
-            first = math.ceil(thing.phase - 0.5)
             # The object touches the floor at the times period * (n + 1/2 - phase); see `scenes._bounce`.
-            times = (period * (n + 0.5 - thing.phase) for n in range(first, first + math.ceil(duration / period) + 1))
+            first_n = math.ceil(thing.phase - 0.5)  # the smallest n whose time is not negative
+            times = (period * (n + 0.5 - thing.phase) for n in range(first_n, first_n + math.ceil(duration / period) + 1))
+            # In a square frame, the scene's x goes from -1/2 to 1/2, so doubling it gives -1 to 1.
             found += [(time, 2 * thing.start[0]) for time in times if time < duration]
     return sorted(found)
 
@@ -47,11 +48,12 @@ def render_audio(scene: Scene, *, num_samples: int, sample_rate: int) -> Float[T
     """Return the audio of a scene, within -1 and 1. The same scene always gives the same audio."""
     t = torch.arange(num_samples, dtype=torch.float64) / sample_rate
     audio = _ambience(scene.pattern, t).expand(2, -1)
+    # `bounces_in` needs only the duration, so the audio's samples can stand in for frames.
     for time, side in bounces_in(scene, num_frames=num_samples, frame_rate=sample_rate):
         audio = audio + _pan(_click(t - time), torch.tensor(side))
     for thing in scene.things:
-        if thing.motion in HEADINGS:
-            pose = MOTIONS[thing.motion](t, thing.speed, thing.phase)
+        if thing.motion in HEADINGS:  # it moves left, right, up or down
+            pose = MOTIONS[thing.motion](t, thing.speed, thing.phase)  # its offset from `thing.start` (x, y) at each time
             audio = audio + _pan(_tone(thing.start[1] + pose.y, t), 2 * (thing.start[0] + pose.x))
     return audio.clamp(-1, 1).float()
 
