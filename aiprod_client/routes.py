@@ -1,4 +1,4 @@
-"""Build the HTTP request for each route of the API, with one function per route."""
+"""Build the client's HTTP requests, with one function for each route of the API. Nothing is sent here."""
 
 import base64
 import re
@@ -21,23 +21,26 @@ MODELS = Request("GET", "/v1/models")
 MAX_JSON_BYTES = 35_000_000  # the server's limit; a larger body could break the connection before the refusal arrives
 MAX_FORM_BYTES = 535_000_000  # the largest multipart form, which carries videos and audio as files
 SILENCE_SECONDS = 45.0  # an event stream that is silent this long counts as broken; the server sends something every 15 s
-STREAM_BYTES = 4 * 2**20  # bytes of a video stream per response, which bounds what the server buffers for a slow reader
+# A video stream is fetched in pieces of this size, one request each. This limits what the server buffers for a slow reader.
+STREAM_BYTES = 4 * 2**20
 WAIT_SECONDS = 30  # how long the server holds a long poll; proxies end silent requests after a minute
 
 
 def plan(body: Mapping[str, Any]) -> Request:
+    """Build a request that asks how a video would be made, without creating it."""
     content, content_type = _encode(body)
     return Request("POST", "/v1/plans", content=content, headers={"content-type": content_type})
 
 
 def ready(*, timeout: float) -> Request:
+    """Build a request that asks whether the server is ready."""
     return Request("GET", "/readyz", timeout=timeout)
 
 
 def new_video(body: Mapping[str, Any], *, key: str | None, path: str = "") -> Request:
     """Build a request that creates a video. `path` is appended to /v1/videos, as for a remix.
 
-    The idempotency `key`, by default a new one, makes the request safe to retry.
+    `key` is the idempotency key, which makes the request safe to retry. If it is None, a new key is generated.
     """
     return _idempotent_post(path, *_encode(body), key=key)
 
@@ -55,7 +58,7 @@ def _encode(body: Mapping[str, Any]) -> tuple[bytes, str]:
         return content, JSON
     del content  # frees its memory before the form is built
     fields = {name: value for name, value in body.items() if name not in files}
-    # In a list, each file that became a part of the form is replaced by that part's name.
+    # Some fields are lists of files. An entry that is sent as a separate part of the form becomes {"file": PART_NAME}.
     for name in FILE_LISTS:
         if isinstance(listed := body.get(name), list):
             entries = {f"{name}.{index}": entry for index, entry in enumerate(listed)}

@@ -1,7 +1,7 @@
 """Warm up a loaded stage with a small dummy call, before the first request.
 
-The first call loads GPU kernels and triggers compilation. Making it at startup also reveals at once what cannot work on
-this device.
+The first call loads GPU kernels and triggers compilation. If an option cannot work on this device, the warm-up also
+reveals that at startup instead of in a user's request.
 """
 
 import logging
@@ -21,7 +21,8 @@ from aiprod_components.stages.distributed.rank_group import without_compiling
 
 log = logging.getLogger(__name__)
 
-WARM_UP_STEPS = 3  # sampler steps to run; UniPC first solves a linear system in its third step, which loads cuSOLVER
+# Sampler steps to run. The sampler UniPC first solves a linear system in its third step, which loads the library cuSOLVER.
+WARM_UP_STEPS = 3
 
 
 def warm_up(family: Family, name: str, stage: Any, *, device: torch.device) -> None:
@@ -31,15 +32,18 @@ def warm_up(family: Family, name: str, stage: Any, *, device: torch.device) -> N
     if that fits in memory.
     """
     compiles = name in SAMPLING_STAGES and getattr(family.options, "compile", False)
+    # A model on a remote server is not warmed up. Its architecture has no `outline` (a form without weights for rehearsals).
     if (device.type == "cpu" and not compiles) or family.architecture.outline is None:
         return
-    if family.missing_for(REFINING_STAGES if name in REFINING_STAGES else [name]):  # no request can use this stage
+    # Without its weights, no request can use this stage. The upsampler and the refiner are usable only together.
+    if family.missing_for(REFINING_STAGES if name in REFINING_STAGES else [name]):
         return
     try:
         has_run_default_size = compiles and _try_default_size(family, name, stage)
         if not has_run_default_size:
             _run_dummy_call(family, name, stage, is_small=True)
         elif device.type != "cpu":
+            # The default size ran only one sampler step. A small call runs WARM_UP_STEPS, to load the remaining kernels.
             with without_compiling():  # otherwise the blocks would be compiled for this size too
                 _run_dummy_call(family, name, stage, is_small=True)
     except Exception as error:  # compilers and kernels raise errors of any type

@@ -26,25 +26,32 @@ SHOW_CURSOR = "\x1b[?25h"  # the escape sequence that restores the cursor, which
 
 @contextmanager
 def interruptible(on_signal: Callable[[], None] = lambda: None) -> Iterator[None]:
-    """Raise KeyboardInterrupt in the block on SIGINT and SIGTERM, even if the parent shell has set them to be ignored."""
+    """Raise KeyboardInterrupt in the block on SIGINT and SIGTERM, even if the parent shell has set them to be ignored.
+
+    `on_signal` is called just before KeyboardInterrupt is raised.
+    """
 
     def interrupt(number: int, frame: FrameType | None) -> NoReturn:
         on_signal()
         raise KeyboardInterrupt
 
-    before = {number: signal.signal(number, interrupt) for number in SIGNALS}
+    previous_handlers = {number: signal.signal(number, interrupt) for number in SIGNALS}
     try:
         yield
     finally:
-        for number, handler in before.items():
+        for number, handler in previous_handlers.items():
             signal.signal(number, handler)
 
 
 @contextmanager
 def killed_if_stuck(seconds: float = HANDLER_SECONDS) -> Iterator[None]:
-    """Make the block interruptible, and kill the process if a signal does not end it in time."""
+    """Make the block interruptible, and kill the process if a signal does not end it in time.
+
+    After a signal, Python's handler must run within `seconds`. The process then has CLEANUP_SECONDS to exit.
+    """
+    # Run this file as the watchdog. -I and -S keep Python from loading the user's settings and site-packages.
     command = [sys.executable, "-I", "-S", __file__, str(os.getpid()), str(seconds)]
-    # In a session of its own, Ctrl-C does not reach the watchdog.
+    # The watchdog gets its own session, so that the terminal's Ctrl-C does not reach it.
     watchdog = subprocess.Popen(command, stdin=subprocess.PIPE, start_new_session=True)
     assert watchdog.stdin is not None
     pipe = watchdog.stdin.fileno()
@@ -56,6 +63,7 @@ def killed_if_stuck(seconds: float = HANDLER_SECONDS) -> Iterator[None]:
     with watchdog, ExitStack() as stack:
         stack.callback(watchdog.kill)
         os.set_blocking(pipe, False)
+        # Make Python write signal numbers to the pipe. This returns the previous descriptor, which is restored at the end.
         stack.callback(signal.set_wakeup_fd, signal.set_wakeup_fd(pipe))
         with interruptible(acknowledge):
             yield

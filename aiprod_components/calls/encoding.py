@@ -22,7 +22,7 @@ class _Encoding(Call["Latents"]):
     """The base of calls that pass frames of the shape `video` through the VAE encoder once."""
 
     stage: ClassVar[str] = "vae_encoder"
-    token_cost: ClassVar[float] = VAE_TOKEN_COST
+    token_cost: ClassVar[float] = VAE_TOKEN_COST  # the cost of a token, relative to a token in the denoiser
     video: VideoShape
 
     def work(self, grid: LatentGrid) -> Work:
@@ -33,21 +33,23 @@ class _Encoding(Call["Latents"]):
 class EncodeImage(_Encoding):
     """Crop and resize an image and encode it as latents of one frame."""
 
-    picture: InputImage | Input[Video]
+    picture: InputImage | Input[Video]  # an uploaded image, or the result of an earlier step
     height: int
     width: int
     antialias: bool = True
 
     def work(self, grid: LatentGrid) -> Work:
-        return latent_work(grid, VideoShape(1, self.height, self.width, 1.0))
+        one_frame = VideoShape(1, self.height, self.width, 1.0)  # the frame rate of 1.0 is a dummy
+        return latent_work(grid, one_frame)
 
 
 @dataclass(frozen=True)
 class EncodeFootage(_Encoding):
     """Encode `video.num_frames` frames of an uploaded or generated video, starting at frame `start`.
 
-    The frames are resampled to the size and frame rate of `video`. With a `control`, such as "canny", their control
-    images are encoded instead. Several controls, such as "depth+canny", are encoded one after the other.
+    `video` is the shape that the frames are resampled to: their number, size and frame rate. `control` names a filter
+    that is applied to the frames before they are encoded, such as "canny" for edges. With "depth+canny", the depth is
+    estimated first, and then the edges of the depth map are encoded.
     """
 
     footage: Footage | Input[Video]

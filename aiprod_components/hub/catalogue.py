@@ -1,4 +1,7 @@
-"""List the published models that have a short name, such as `wan2.2-5b`, and the default auxiliary models."""
+"""List the published models that have a short name, such as `wan2.2-5b`.
+
+The file also lists the default helper models, such as the prompt enhancer and the depth estimator.
+"""
 
 import os
 from collections.abc import Mapping
@@ -21,8 +24,8 @@ from aiprod_components.hub.licences import (
     Licence,
 )
 
-# The upsampler and the distilled LoRAs for stage 2 of LTX-2.0 (`_20`) and LTX-2.3 (`_23`), whose repositories do not
-# include them.
+# Stage 2 of LTX-2 needs an upsampler and a distilled LoRA. Where a model's diffusers folder lacks them, they come from
+# these sources. The suffix `_20` means LTX-2.0, and `_23` means LTX-2.3.
 UPSAMPLER_23 = "dg845/LTX-2.3-Spatial-Upsampler-Diffusers"
 DISTILLED_20 = "Lightricks/LTX-2/ltx-2-19b-distilled-lora-384.safetensors"
 DISTILLED_23 = "Lightricks/LTX-2.3/ltx-2.3-22b-distilled-lora-384-1.1.safetensors"
@@ -38,8 +41,8 @@ class PublishedModel:
     repository: str
     gigabytes: int
     licence: Licence
-    architecture: str | None = None  # set only if the family's args do not determine it
-    # Default args of the family, for parts in other repositories.
+    architecture: str | None = None  # such as "ltx2"; None where the architecture follows from the family's args
+    # Defaults for the family's args (its settings in the config). They name parts that come from other repositories.
     args: Mapping[str, str] = field(default_factory=dict[str, str])
 
 
@@ -55,8 +58,8 @@ CATALOGUE = {
     "wan2.1-vace-1.3b": PublishedModel("Wan-AI/Wan2.1-VACE-1.3B-diffusers", 16, APACHE),
     "wan2.1-vace-14b": PublishedModel("Wan-AI/Wan2.1-VACE-14B-diffusers", 47, APACHE),
     "fastwan2.2-5b": PublishedModel("FastVideo/FastWan2.2-TI2V-5B-FullAttn-Diffusers", 24, APACHE),
-    # These short names equal the names that `aiprod serve ORG/NAME` derives from the repositories. TurboWan's authors
-    # publish only pickle files, so the TurboWan entries are the conversions that SGLang serves.
+    # The next five short names equal the names that `aiprod serve ORG/NAME` derives from their repositories.
+    # TurboWan's authors publish only pickle files, so we list third-party conversions, the same that SGLang serves.
     "fastwan2.1-t2v-1.3b": PublishedModel("FastVideo/FastWan2.1-T2V-1.3B-Diffusers", 15, APACHE),
     "fastwan2.1-t2v-14b": PublishedModel("FastVideo/FastWan2.1-T2V-14B-Diffusers", 43, APACHE),
     "turbowan2.1-t2v-1.3b": PublishedModel("IPostYellow/TurboWan2.1-T2V-1.3B-Diffusers", 15, APACHE),

@@ -1,6 +1,7 @@
-"""Implement the fused operations of `tokens.py` and `float8.py` in Triton. One program computes one token, in FP32.
+"""Implement the fused operations of `tokens.py` and `float8.py` as Triton kernels.
 
-Only a model's widths are compile-time constants, so a new video size needs no recompilation.
+Each Triton program computes one token, in FP32. Only a model's widths are compile-time constants, so a new video size
+needs no recompilation.
 """
 # Triton infers the types of a kernel's parameters, and by its convention compile-time constants are in capitals.
 # pyright: reportMissingParameterType=false, reportUnknownParameterType=false, reportUntypedFunctionDecorator=false
@@ -17,7 +18,7 @@ from torch import Tensor
 from aiprod_components.kernels.float8 import FP8_DTYPE, FP8_MAX, MIN_ROW_MAGNITUDE
 from aiprod_components.kernels.tokens import Angles, Norm
 
-PER_WARP = 1024  # values that one warp handles, so that a token stays in registers
+PER_WARP = 1024  # values for each warp; a wider token gets more warps, so that its values fit into registers
 
 
 # Loads values as FP32. Positions where the mask `inside` is False read as 0.
@@ -28,14 +29,20 @@ def load_float32(pointers, inside):
 
 @triton.jit
 def _group_of(token, groups, group_tokens):
-    """Return the index of a token's group, which selects its gate, shift and scale."""
+    """Return the index of a token's group. The tokens of a group have one noise level, and share a gate, shift and scale.
+
+    `groups` has each token's group index. If `groups` is None, every `group_tokens` consecutive tokens form a group.
+    """
     return token // group_tokens if groups is None else tl.load(groups + token)
 
 
-# The outputs are `total` (the sum) and `normal` (the normalized sum). `gate`, `shift` and `scale` have one row for
-# each group of tokens with the same noise level: `*_step` is the stride between rows, and `*_tokens` the number of
-# tokens in a group. Alternatively, `groups` has each token's group index. `KIND` is "layer", "rms" or "none". `BLOCK`
-# is the token width `WIDTH`, rounded up to a power of 2.
+# The parameters of the next kernel:
+#   total               output: x + gate * update
+#   normal              output: that sum after normalization, multiplied by `weight` and by 1 + scale, plus shift
+#   gate, shift, scale  tables with one row for each group of tokens (see `_group_of`)
+#   *_step, *_tokens    for each of these tables: the stride between its rows, and the number of tokens in a group
+#   KIND                the normalization: "layer", "rms" or "none"
+#   WIDTH, BLOCK        the channels of a token, and that number rounded up to a power of 2
 @triton.jit(do_not_specialize=["gate_tokens", "shift_tokens", "scale_tokens"])
 def _add_and_normalize(
     x,

@@ -15,8 +15,8 @@ from aiprod_components.models.pretrained import load_pretrained
 # Model types that predict distance. The others predict inverse distance ("nearness"), unless their config says that
 # they are metric.
 METRIC_MODEL_TYPES = ("depth_pro", "glpn", "prompt_depth_anything", "zoedepth")
-# A part of the names of weights that may be missing. DPT's first fusion layer has no residual input, so published
-# checkpoints lack them.
+# Weights whose names contain this text may be missing from a checkpoint. In DPT, a common architecture for depth, the
+# first fusion layer has no residual input. So published checkpoints leave out its weights for that input.
 OPTIONAL_WEIGHTS = "fusion_stage.layers.0.residual_layer1."
 
 
@@ -35,14 +35,15 @@ class DepthModel:
 
         `watch` is called before every frame, and may raise an error to stop the work.
         """
-        found: list[Tensor] = []
+        predictions: list[Tensor] = []
         for frame in frames[0]:
             watch()
             inputs = self._processor(images=[frame.numpy()], return_tensors="pt").to(self._network.device, self._network.dtype)
-            (answer,) = self._processor.post_process_depth_estimation(self._network(**inputs), [tuple(frame.shape[:2])])
-            found.append(answer["predicted_depth"].float().cpu())
-        depth = torch.stack(found)[None]
-        return 1 / depth.clamp(min=1e-3) if self._predicts_distance else depth
+            # The second argument is the size that the prediction is resized to: the frame's own height and width.
+            (result,) = self._processor.post_process_depth_estimation(self._network(**inputs), [tuple(frame.shape[:2])])
+            predictions.append(result["predicted_depth"].float().cpu())
+        depth = torch.stack(predictions)[None]
+        return 1 / depth.clamp(min=1e-3) if self._predicts_distance else depth  # the clamp avoids a division by zero
 
 
 @lru_cache(maxsize=1)

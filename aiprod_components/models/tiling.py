@@ -1,8 +1,8 @@
-"""Decode and encode large or long clips in tiles and chunks, so that memory does not grow with their length.
+"""Run the VAE on large or long clips in tiles and chunks, so that memory does not grow with a clip's length.
 
-A chunk is a span of time, and a tile a rectangle of the frame. Chunking is exact, because the VAE looks only back in time,
-and each tile keeps its own `History` between chunks. Tiling is not exact: a tile sees nothing beyond its border, so
-neighbouring tiles overlap and are blended with linear ramps.
+A chunk is a span of time, and a tile is a rectangle of the frame. Chunking is exact: the VAE looks only back in time,
+and each tile caches the frames that its next chunk needs (`History`). Tiling is not exact: a tile sees nothing beyond
+its border. So neighbouring tiles overlap, and are blended with linear ramps.
 """
 
 import math
@@ -21,13 +21,13 @@ from aiprod_components.errors import ConfigError
 from aiprod_components.models.aiprod_v2.video_vae import History, VideoVAE
 from aiprod_components.models.tile_choice import WORKSPACE_FACTOR, Size
 
-# The latents that one chunk of a tile should have, which is about a million pixels. The miniature model's default
-# video (33 x 128 x 128) has fewer, so it is decoded in one piece.
+# The target size of one chunk of one tile, in latent positions (frames x height x width). This is about a million pixels.
+# The miniature model's default video (33 x 128 x 128 pixels) is smaller, so it is decoded in one piece.
 POSITIONS_AT_ONCE = 1024
-SMALL_TILE = 32  # the side of the smallest tile, in latents; 512 pixels
-OVERLAP = 4  # of neighbouring tiles, in latents
-# Bytes per pixel of a tile and per channel of the VAE's first level, counted on the meta device. Every tile caches this much
-# between two chunks, and the tile that is being computed takes as much again.
+SMALL_TILE = 32  # the side of a tile when memory is short, in latent positions; 512 pixels
+OVERLAP = 4  # how far neighbouring tiles overlap, in latent positions
+# A tile's memory is TILE_BYTES x its area in pixels x the channels of the VAE's first level, as counted on the meta device.
+# Every tile caches that much between two chunks. The tile that is being computed needs the same amount once more.
 TILE_BYTES = 25
 
 
@@ -47,9 +47,14 @@ class Tiling:
 
 
 def fit_tiling(height: int, width: int, *, largest: int = SMALL_TILE) -> Tiling:
-    """Return the tiling for latents of this height and width: tiles of at most `largest`, and chunks of `POSITIONS_AT_ONCE`."""
-    tile = min(max(height, width, 2 * OVERLAP), largest)
-    return Tiling(tile, OVERLAP, max(POSITIONS_AT_ONCE // (min(height, tile) * min(width, tile)), 1))
+    """Return the tiling for latents of this height and width.
+
+    A tile's side is at most `largest`. A chunk has as many latent frames as fit into POSITIONS_AT_ONCE, and at least one.
+    """
+    tile = min(max(height, width, 2 * OVERLAP), largest)  # a tile must be at least twice as large as the overlap
+    tile_area = min(height, tile) * min(width, tile)
+    chunk_frames = max(POSITIONS_AT_ONCE // tile_area, 1)
+    return Tiling(tile, OVERLAP, chunk_frames)
 
 
 def choose_tiling(budget: MemoryBudget, vae: VideoVAE, height: int, width: int) -> Tiling:

@@ -1,4 +1,7 @@
-"""Build the result of each line of a batch, and write all results into the batch's output file and error file."""
+"""Build the result of each line of a batch, and write all results into the batch's output file and error file.
+
+A batch is an uploaded file with one request on each line, as in OpenAI's Batch API.
+"""
 
 import base64
 import json
@@ -20,10 +23,12 @@ from deployments.service.problems import problem_of
 from deployments.storage.artifacts import batch_file_key
 from deployments.storage.stores import Storage
 
-# Max size of an output file that contains the images themselves: half of a tenant's default storage quota.
+# A batch of images embeds the images in its output file, until the file has this size. Later results only say where to
+# download their image. The size is half of a tenant's default storage quota.
 MAX_INLINE_BYTES = 1_000_000_000
 UNEXPECTED = "the server failed on this line; its log says why under the batch's id"
-# The error for a line that was never finished, by the reason why its batch stopped. None: only the line's job was cancelled.
+# The error for a line that was never finished. The key is the reason why the batch stopped.
+# The key None is for a batch that did not stop: only this line's job was cancelled or deleted.
 UNFINISHED_ERRORS: dict[str | None, dict[str, Any]] = {
     None: {"code": "cancelled", "message": "the video was cancelled or deleted; send the line again if it is wanted"},
     CANCELLED: {"code": "batch_cancelled", "message": "the batch was cancelled before this video was made"},
@@ -38,8 +43,8 @@ def refused_result(batch: Batch, line: OpenLine, error: Exception) -> Result:
     The error appears both in `response.body` and in `error`, because clients look for it in either place.
     """
     problem = problem_of(error, unexpected=UNEXPECTED)
-    part = dict(problem.error_part())
-    return _result(batch, line, answer=(problem.status, {"error": part}), error=part)
+    error_fields = dict(problem.error_part())
+    return _result(batch, line, answer=(problem.status, {"error": error_fields}), error=error_fields)
 
 
 def ended_result(batch: Batch, line: OpenLine, job: Job | None) -> Result:
@@ -50,7 +55,10 @@ def ended_result(batch: Batch, line: OpenLine, job: Job | None) -> Result:
 
 
 def _response_body(batch: Batch, job: Job) -> dict[str, Any]:
-    """Return the response body for a completed job. It leaves out an image's bytes, since it is stored in the database."""
+    """Return the response body for a completed job.
+
+    The body goes into the database, so it has no image bytes. `_add_image` adds them when the output file is written.
+    """
     if batch.endpoint == IMAGES_ENDPOINT:
         return dict(describe_images(job, [describe_image(job)]))
     return dict(video_object(job, position=None))
@@ -59,7 +67,7 @@ def _response_body(batch: Batch, job: Job) -> dict[str, Any]:
 def _unfinished_error(batch: Batch, line: OpenLine) -> dict[str, Any]:
     """Return the error of a line that was not finished. If the batch has expired, the message adds what it was waiting for."""
     error = UNFINISHED_ERRORS[batch.outcome]
-    obstacle = line.obstacle or batch.obstacle
+    obstacle = line.obstacle or batch.obstacle  # the error that kept the line or the whole batch waiting, if any
     if batch.outcome != EXPIRED or obstacle is None:
         return error
     who = "It" if line.obstacle else "The batch"

@@ -11,7 +11,10 @@ RESOURCE_NOUNS = {"CPU": "CPUs", "GPU": "GPUs"}  # how messages name Ray's resou
 
 
 def lacking_resources(config: ServeConfig, available: Mapping[str, float]) -> Iterator[str]:
-    """Yield a message for each resource of which the initial replicas need more than is `available`. Keys are Ray's, such as GPU."""
+    """Yield a message for each resource that the cluster has too little of to start the config's initial replicas.
+
+    `available` has the cluster's amounts by Ray's resource names, such as {"CPU": 8, "GPU": 1}.
+    """
     needs: dict[str, dict[str, float]] = {}  # for each resource, the amount that each deployment needs
     for deployment in config.deployments:
         for resource, amount in deployment.needs.items():
@@ -21,7 +24,7 @@ def lacking_resources(config: ServeConfig, available: Mapping[str, float]) -> It
         needed = sum(by_deployment.values())
         supply = available.get(resource, 0)
         if needed > supply + 1e-6:  # tolerates rounding in sums of fractions
-            # The message names the three deployments that need the most.
+            # The message names the three deployments that need the most. The sort key's `user` is a pair (deployment, amount).
             largest_first = [f"{name} {amount:g}" for name, amount in sorted(by_deployment.items(), key=lambda user: -user[1])]
             ellipsis = ["…"] if len(largest_first) > 3 else []
             shown = ", ".join([*largest_first[:3], *ellipsis])

@@ -22,7 +22,7 @@ from deployments.storage.artifacts import step_key
 class Publish:
     """Says where to store a finished video, and what its provenance statement (a C2PA manifest) says about it."""
 
-    prefix: str  # of the keys of the video's files in the artifact store
+    prefix: str  # the common prefix of the keys under which the video's files go into the artifact store
     title: str  # the video's title in the statement: the job's id
     family: str
     pipeline: str
@@ -33,7 +33,7 @@ class Publish:
 class ForDraft:
     """The part of an order that concerns drafts: what the step stores for a draft, or where it resumes an earlier draft."""
 
-    # If True, the step's result must last (stay stored) as long as the draft does, because finishing the draft needs it.
+    # If True, the step's result stays stored as long as the draft exists, because finishing the draft needs the result.
     lasts: bool = False
     paused: str | None = None  # the key in the artifact store under which to save the sampler state at the draft's end
     begun: str | None = None  # the key of a draft's saved sampler state, from which this step resumes
@@ -45,7 +45,7 @@ class ForJob:
 
     claim: Claim  # the job's id and the number of its attempt
     artifacts: str  # URL of the artifact store
-    fingerprint: str  # of the weights that the step was planned for
+    fingerprint: str  # the hash of the weights and code that the step was planned for
     identity: str  # the hash that names the step's result in the result cache
     scope: str  # who may reuse that result: one tenant, all tenants, or only this job
     publish: Publish | None = None  # set only for the step that makes the job's output
@@ -55,9 +55,11 @@ class ForJob:
     is_repeated: bool = False  # an earlier try may have left a sampler checkpoint
     is_watched: bool = False  # a client watches the job, and wants previews
     dispatcher: str = ""  # replica id of the dispatcher that gets the progress reports
-    carries: tuple[str, ...] = ()  # the inputs whose unsent reports (`Sealed.unsent`) this step forwards
+    # A short step sends no progress report itself, but attaches the report to its result (`Sealed.unsent`).
+    # This names the inputs whose attached reports this step must pass on to the dispatcher.
+    carries: tuple[str, ...] = ()
     draft: ForDraft = ForDraft()
-    retried_at: float | None = None  # when an operator retried the job
+    retried_at: float | None = None  # when an operator retried the job; None if no operator has
     seconds: float = 0.0  # time since this attempt began
     other_cost: float = 0.0  # estimated work of the job's other unfinished steps
     is_suspect: bool = False  # the job may have crashed a replica, so it gets each replica to itself

@@ -8,6 +8,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.text_files import SAVE_AS_UTF8, marked_encoding
 from deployments.service.parsing.body import MAX_BYTES
 
+# The routes that the requests of a batch may use.
 ENDPOINT = "/v1/videos"
 IMAGES_ENDPOINT = "/v1/images/generations"
 # The limits of a file, the same as OpenAI's.
@@ -26,7 +27,7 @@ def copy_lines(source: IO[bytes], target: IO[bytes]) -> int:
     for number, line in enumerate(_read_lines(source), 1):
         data = line.lstrip("\ufeff").encode(errors="surrogateescape")
         count += bool(data.strip())
-        if len(line) > MAX_BYTES or len(data) > MAX_BYTES:
+        if len(line) > MAX_BYTES or len(data) > MAX_BYTES:  # a line has the same limit as the body of a single request
             raise InvalidRequestError(f"file: line {number} has more than {MAX_BYTES} bytes; send smaller media", field="file")
         if count > MAX_LINES:
             raise InvalidRequestError(f"file has more than {MAX_LINES} requests; split it into several batches", field="file")

@@ -1,6 +1,7 @@
-"""Describe a byte range of a stored file, which an ingress returns instead of the bytes of a large file.
+"""Describe a byte range of a stored file, so that a large download need not pass through the ingress.
 
-The front, our layer in Serve's proxy, then fetches and sends them (`api/front/downloads.py`).
+The ingress responds with a `FileRange` instead of the bytes. The front, our code in Serve's proxy, then reads the bytes
+from the artifact store and sends them to the client (`api/front/downloads.py`).
 """
 
 from dataclasses import dataclass
@@ -20,5 +21,5 @@ class FileRange:
 
     @property
     def is_large(self) -> bool:
-        """Return whether the range is worth leaving to the front, which costs another call."""
+        """Whether the front should send this range. For a single chunk, the front's extra call is not worth it."""
         return self.end - self.start > CHUNK_BYTES

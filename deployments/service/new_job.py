@@ -1,4 +1,4 @@
-"""Build the job that is stored for a planned request."""
+"""Turn a validated and planned request into the job that is stored in the database."""
 
 import secrets
 from dataclasses import replace
@@ -14,30 +14,30 @@ from deployments.service.parsing.request_reader import PlannedRequest
 
 def new_job(planned: PlannedRequest, *, tenant: str) -> tuple[NewJob, dict[str, bytes]]:
     """Return the job to store, and the bytes of its uploads by their SHA-256 digests."""
-    # `record` is the whole request, for the dispatcher. `requested` becomes `shown`, the part that clients see.
+    # A job holds its request twice. `record` is the whole request, for the dispatcher. `shown` is what clients see.
     record, media = dump_request(planned.request)
-    requested = describe_request(planned.request, planned.plan, warnings=planned.warnings)
+    shown = describe_request(planned.request, planned.plan, warnings=planned.warnings)
     if planned.stream:
-        requested["stream"] = True
+        shown["stream"] = True
     job = NewJob(
         id=f"video_{secrets.token_hex(16)}",
         tenant=tenant,
         family=planned.family.name,
         pipeline=planned.request.pipeline,
         record=record,
-        shown=dict(requested),
+        shown=dict(shown),
         cost=cost_of(planned.plan),
         priority=planned.priority,
         webhook_url=planned.webhook_url,
-        work=to_text(graph_of(planned.plan)),
+        work=to_text(graph_of(planned.plan)),  # the compute that each step needs, and which steps feed which
         end_user=planned.user,
     )
     if planned.metadata:
         job = replace(job, shown={**job.shown, METADATA: dict(planned.metadata)})
     if planned.deadline_seconds is not None:
         job = replace(job, shown={**job.shown, DEADLINE_SECONDS: planned.deadline_seconds})
-    # A "loss" is input that could not be used in full. Repeating the request then needs `allow_partial`, unless only
-    # the size was affected: the repeated request states the resulting size.
+    # A "loss" is a warning that part of the input is not used. To repeat such a request, a client must send
+    # `allow_partial`, so the job is marked. A changed size needs no mark: the repeated request names the resulting size.
     if any(loss.field != "size" for loss in planned.losses):
         job = replace(job, shown={**job.shown, IS_PARTIAL: True})
     if planned.extends is not None:
@@ -49,11 +49,10 @@ def new_job(planned: PlannedRequest, *, tenant: str) -> tuple[NewJob, dict[str, 
 
 def _as_draft_finish(job: NewJob, plan: Plan, draft_id: str, draft: Plan) -> NewJob:
     """Return `job` as the job that finishes a draft: its work and cost leave out what the draft has already computed."""
-    # `lasting` names the steps whose results the draft has stored, and `done` has their units of work.
     whole = graph_of(plan)
-    lasting = {step.name for step in steps_shared_with_video(draft)}
-    done = {task.step: task.units for task in graph_of(draft).tasks if task.step in lasting}
-    remaining_tasks = (replace(task, units=task.units - done.get(task.step, 0.0)) for task in whole.tasks)
+    stored_steps = {step.name for step in steps_shared_with_video(draft)}  # the steps whose results the draft has stored
+    units_done = {task.step: task.units for task in graph_of(draft).tasks if task.step in stored_steps}
+    remaining_tasks = (replace(task, units=task.units - units_done.get(task.step, 0.0)) for task in whole.tasks)
     left = replace(whole, tasks=tuple(remaining_tasks))
     fraction = sum(task.units for task in left.tasks) / sum(task.units for task in whole.tasks)
     return replace(job, shown={**job.shown, FINISHED_FROM: draft_id}, cost=fraction * job.cost, work=to_text(left))

@@ -1,4 +1,4 @@
-"""Open a cloud storage bucket with obstore, with timeouts and retry limits."""
+"""Open a cloud storage bucket (S3, GCS or Azure) with the library obstore, with timeouts and retry limits."""
 
 import os
 from collections.abc import Iterator
@@ -10,11 +10,11 @@ from typing import Any
 import obstore
 from obstore.store import ObjectStore, from_url
 
-# For each kind of bucket: the prefix of its environment variables, as in AWS_ALLOW_HTTP, and obstore's option for its address.
+# For each kind of bucket: (the prefix of its environment variables, the name of obstore's option for the server's URL).
 PROVIDERS = {"s3": ("AWS_", "endpoint"), "gcs": ("GOOGLE_", "base_url"), "azure": ("AZURE_", "endpoint")}
 S3_ADDRESS = "AWS_ENDPOINT_URL_S3"  # obstore lets this variable override the `endpoint` option
 
-# obstore's HTTP client options, which the environment may set: `allow_http` as AWS_ALLOW_HTTP, for example.
+# obstore's HTTP client options. An environment variable may set each of them: AWS_ALLOW_HTTP sets `allow_http` for S3.
 CLIENT_OPTIONS = (
     "allow_http",
     "allow_invalid_certificates",
@@ -40,17 +40,19 @@ CLIENT_OPTIONS = (
 
 @dataclass(frozen=True)
 class Timeouts:
-    """Limits waiting. An attempt fails after `silent_seconds` without data. No retry begins `retry_seconds` after the first try."""
+    """Limits how long an operation on a bucket may wait."""
 
-    silent_seconds: int
-    retry_seconds: int
+    silent_seconds: int  # a try fails if no data arrives for this long
+    retry_seconds: int  # failed tries are repeated only until this long after the first try began
 
 
 SHORT_TIMEOUTS = Timeouts(silent_seconds=10, retry_seconds=1)  # for clients and dispatchers: a hung bucket fails within 12 s
 LONG_TIMEOUTS = Timeouts(silent_seconds=30, retry_seconds=60)  # for storing results, which would otherwise have to be computed again
-# These make work resume soon after a network outage. Idle connections are dropped, because TCP backs off ever longer on an old
-# connection, while an attempt to open a new one is given up after 5 s. The pauses are short: obstore's default grows to 15 s.
+# The next three settings make work resume soon after a network outage.
+# Idle connections are dropped after this time. On an old connection, TCP waits longer and longer before it retransmits.
+# A new connection recovers sooner, because a try to connect is given up after 5 s and then repeated.
 IDLE_SECONDS = 5
+# Retry often, with short pauses. By default, obstore's pauses grow to 15 s.
 MAX_RETRIES = 200
 BACKOFF = {"init_backoff": timedelta(seconds=0.1), "max_backoff": timedelta(seconds=0.5), "base": 2}
 

@@ -1,7 +1,7 @@
-"""Compute the temporary memory that oneDNN takes for a 3D convolution on a CPU.
+"""Compute the temporary memory of a 3D convolution on a CPU, which a rehearsal on the meta device cannot observe.
 
-oneDNN's kernels read channels in blocks as wide as a vector register. oneDNN copies tensors with another layout
-into this blocked layout, and frees the copies before it returns.
+PyTorch runs such a convolution in the library oneDNN. Its kernels read channels in blocks as wide as a vector register.
+oneDNN copies tensors with another layout into this blocked layout, and frees the copies before it returns.
 """
 
 import torch
@@ -12,12 +12,15 @@ BLOCK = 16 if torch.backends.cpu.get_cpu_capability() == "AVX512" else 8  # floa
 
 def layout_of(inputs: Tensor, weight: Tensor) -> torch.memory_format:
     """Return the memory format in which PyTorch passes the input and the weights to oneDNN, and gets the result."""
+    # Axis 1 is the channels. One channels-last tensor is enough for PyTorch to use that format for both.
     is_channels_last = any(each.stride(1) == 1 and not each.is_contiguous() for each in (inputs, weight))
     return torch.channels_last_3d if is_channels_last else torch.contiguous_format
 
 
 def workspace(inputs: Tensor, weight: Tensor, result: Tensor) -> int:
     """Return the peak bytes that a convolution holds beyond its input, its weights and its result."""
+    # The numbers passed to `_blocked` are channel axes. A weight has output channels on axis 0 and input channels on
+    # axis 1. The input and the result have their channels on axis 1.
     layout = layout_of(inputs, weight)
     # PyTorch first copies the input and the weights into that format, unless they have it already.
     converted = sum(each.nbytes for each in (inputs, weight) if not each.is_contiguous(memory_format=layout))
@@ -25,12 +28,13 @@ def workspace(inputs: Tensor, weight: Tensor, result: Tensor) -> int:
         return converted + _blocked(weight, 0)
     # Otherwise it makes blocked copies of input and weights. An input with fewer channels than a block needs no copy.
     copies = _blocked(weight, 0) if inputs.shape[1] < BLOCK else _blocked(inputs, 1) + _blocked(weight, 0, 1)
-    # The result is computed in a blocked buffer too. Its final tensor is allocated only after the copies are freed,
-    # so the copies count only as far as they exceed it.
+    # The result is computed in a blocked buffer too. The result's own tensor is allocated only after the copies are
+    # freed. So the copies add to the peak only by the amount that they exceed the result's size.
     return max(converted + copies - result.nbytes, 0) + _blocked(result, 1)
 
 
 def _blocked(tensor: Tensor, *axes: int) -> int:
     """Return the bytes of a copy in which these axes are padded to a multiple of BLOCK."""
+    # `-size % BLOCK` is the distance from `size` up to the next multiple of BLOCK.
     shape = torch.Size(size + -size % BLOCK if axis in axes else size for axis, size in enumerate(tensor.shape))
     return shape.numel() * tensor.element_size()

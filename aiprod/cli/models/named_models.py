@@ -1,4 +1,8 @@
-"""Implement `aiprod pull`, and turn a command's MODEL, `--weights` and `--arg` into the args of a model family."""
+"""Resolve the model that a command names, and implement `aiprod pull`.
+
+Commands name a model by the argument MODEL and the options `--weights` and `--arg`. This module turns them into the
+family's "args": the settings from which the family is built, such as `weights` and `loras`.
+"""
 
 from collections import Counter
 from collections.abc import Sequence
@@ -21,7 +25,8 @@ if TYPE_CHECKING:
     from aiprod_components.families.base import Family
     from deployments.config.settings import FamilyArgs
 
-# Help texts and options that several commands share.
+# Help texts and options that several commands share. With NAME=MODEL, the user chooses the name under which the model is
+# served. In the example below, `street` is such a name.
 MODEL_HELP = "A short name of `aiprod models`, ORG/NAME[@REVISION] on the Hugging Face Hub, or a folder. NAME=MODEL names it."
 FamilyArg = Annotated[
     list[str] | None,
@@ -34,19 +39,20 @@ ModelsArg = Annotated[list[str] | None, typer.Option("--arg", metavar="[MODEL:]N
 def pull(
     model: Annotated[str, typer.Argument(help=MODEL_HELP, show_default=False)], arg: FamilyArg = None, as_json: AsJson = False
 ) -> None:
-    """Fetch a model's newest commit into the cache of the Hugging Face Hub, and replace files that are cut off or wrong.
+    """Download a model's newest commit into the cache of the Hugging Face Hub, and replace truncated or damaged files.
 
-    Only the parts and the variant that are served are fetched.
-    Given a folder, it stores the weights' hashes there, for all machines that mount the folder.
+    Only the files that are needed to serve the model are downloaded.
+    If MODEL is a local folder, the weights' hashes are stored in it, so that other machines that mount it need not compute them.
     """
     with pulling() as pulled:
+        # MODEL may name only a part of a model, such as a LoRA. Then there is no family to build.
         if not arg and (folder := _pull_part(model, pulled)):
             if as_json:
                 print_json({"folder": str(folder)})
             else:
                 typer.echo(folder)
             return
-        args = family_args(model, None, arg or ())
+        args = family_args(model, None, arg or ())  # None: this command has no `--weights`
         family = build_family(args)
         family.pull()
     _store_digests(family)
@@ -59,10 +65,10 @@ def pull(
 
 
 def _pull_part(model: str, pulled: Pull) -> Path | None:
-    """Verify the cached files of a repository on the hub.
+    """Verify a Hub repository's cached files, and update them to the newest commit.
 
-    If the repository is only a part of a model, such as a LoRA, fetch those files at the newest commit and return their folder.
-    Otherwise return None.
+    Return their folder if the repository holds only a part of a model, such as a LoRA. Return None for a whole model,
+    for a name that is not on the Hub, or if no file is cached.
     """
     if (name := find_name(model)) is None:
         return None

@@ -1,6 +1,7 @@
-"""Divide a stream of decoded frames into scenes, and the scenes into pieces no longer than a clip.
+"""Split a video's decoded frames into scenes at its cuts, and split each scene into pieces short enough for a training clip.
 
-Frames wait in a spool file until their piece is complete, so memory does not grow with the length or the size of clips.
+Frames wait in a temporary file, the "spool", until their piece is complete. So memory does not grow with the length or
+the size of clips.
 """
 
 import os
@@ -18,8 +19,8 @@ from aiprod.training.data.defects import is_blank
 from aiprod_components.media.archives import Frame, Planes
 
 MAX_GAP_SECONDS = 1.0  # a longer gap between two frames, in seconds, ends a scene
-# A piece is complete only when frames this far beyond its end have arrived, in seconds and in frames. Detecting a cut
-# needs the frames after it, and a piece's audio may come later in the file.
+# A piece is complete only when the decoder has passed its end by LOOKAHEAD_SECONDS and by LOOKAHEAD_FRAMES. Detecting a
+# cut needs the frames after the cut, and a piece's audio may come later in the file than its frames.
 LOOKAHEAD_SECONDS = 1.5
 LOOKAHEAD_FRAMES = 4
 # Conversion from YUV to RGB (BT.709, limited range): subtract the offsets, then multiply by the matrix.
@@ -38,7 +39,10 @@ class SpooledFrame:
 
 @dataclass(frozen=True)
 class Piece:
-    """Holds consecutive frames of one scene. `SceneSplitter.read` can read them until the next piece is requested."""
+    """Lists consecutive frames of one scene.
+
+    Get their pixels with `SceneSplitter.read` before you take the next piece, because their slots are then reused.
+    """
 
     frames: list[SpooledFrame]
     begins_scene: bool
@@ -52,9 +56,9 @@ class SceneSplitter:
         self._spool = spool.fileno()
         self._longest = longest
         self._finder = CutFinder()
-        self._waiting = deque[SpooledFrame]()
+        self._waiting = deque[SpooledFrame]()  # the frames that belong to no piece yet
         self._free = list[int]()  # slots of the spool file that can be reused
-        self._begins_scene = True
+        self._begins_scene = True  # whether the next piece is the first of its scene
         self._shapes: list[tuple[int, ...]] = []  # shapes of a frame's Y, U and V planes
 
     def add(self, frame: Frame) -> Iterator[Piece]:

@@ -1,4 +1,8 @@
-"""Write a fine-tuning run's report.html: curves from its log, and each prompt's samples without the LoRA and at each step."""
+"""Write a fine-tuning run's report.html.
+
+The report plots curves from the run's log. For each sample prompt, it shows the video without the LoRA, and the videos
+that were sampled during training.
+"""
 
 import re
 from collections.abc import Sequence
@@ -38,8 +42,10 @@ video {{ border-radius: 4px; height: 128px; image-rendering: pixelated }}
 def write_report(recipe: TuningRecipe, prompts: Sequence[str], *, folder: Path, experts: Sequence[str] = ("",)) -> None:
     """Write the report for the run's current state.
 
-    `experts` has a label for each denoiser; the label is empty if the model has only one.
+    `experts` has a label for each denoiser that is trained. Some models, such as Wan 2.2, have two denoisers for different
+    noise levels. The label names the subfolder with that denoiser's log. A model with one denoiser has the label "".
     """
+    # The keys are the labels as they are printed before a text: "LABEL: ", or "" if there is only one denoiser.
     logs = {f"{label}: " if label else "": read_log(folder / label / LOG) for label in experts}
     progress = list[str]()
     for label, records in logs.items():

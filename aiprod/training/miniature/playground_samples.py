@@ -19,7 +19,8 @@ FRAMES = 33  # frames per clip
 RATE = 16.0  # frames per second
 SAMPLE_RATE = 48_000  # audio samples per second
 IMAGE_SIDE, CLIP_SIDE = 512, 256  # height and width, in pixels
-# Size of the retake task's input: its output has the same size, and the miniature draws most cleanly at this one.
+# Size of the clip for the task "retake", which regenerates a span of time in a clip. The output has the clip's size,
+# and the miniature (the demo model) gives its cleanest videos at this size.
 RETAKE_SIDE = 96
 
 
@@ -31,7 +32,8 @@ class Sample(TypedDict):
     tracks: NotRequired[list[list[tuple[float, float]]]]  # paths of (x, y) points, in fractions of the frame
 
 
-# The sample of each task, by the task's name. tests/ci/deployments/playground/test_ideas.py checks the videos that they give.
+# The sample inputs of each task, by the task's name.
+# tests/ci/deployments/playground/test_ideas.py checks the videos that are generated from these inputs.
 SAMPLES: dict[str, Sample] = {
     "image": {"files": {"input_reference": "ball-left.png"}},
     "keyframes": {"keyframes": ["ball-left.png", "ball-right.png"]},
@@ -55,7 +57,7 @@ def make_files() -> dict[str, bytes]:
         "ball-left.png": encode_still(left, format="png"),
         "ball-right.png": encode_still(right, format="png"),
         "orange-ball.mp4": _render_mp4(moving, side=RETAKE_SIDE),
-        # A video that follows a clip loses its audio, and a warning would say so.
+        # This clip has no audio. The task "follow" would drop the audio, and show the user a warning about that.
         "pink-ball.mp4": _render_mp4(pink, side=CLIP_SIDE, has_audio=False),
     }
 

@@ -1,4 +1,7 @@
-"""Provide what the diffusion backbones' objectives have in common: noise and LoRA settings, and the velocity prediction."""
+"""Provide the code that the training objectives of the denoiser and the refiner share.
+
+Both networks have the class `HybridBackbone`. This module has their noise and LoRA settings, and their velocity prediction.
+"""
 
 import math
 from dataclasses import replace
@@ -17,7 +20,7 @@ from aiprod_components.models.aiprod_v2.backbone import BackboneConfig, Context,
 from aiprod_components.models.checkpoint import load_model
 from aiprod_components.values import LatentGrid, VideoShape
 
-# The VAE's compression; only positions and shapes are computed from it, so the channels do not matter.
+# The VAE's compression in time and space. Only positions and shapes are computed from GRID, so `channels` is a dummy.
 GRID = LatentGrid(time=4, space=16, channels=0)
 
 Latents = Float[Tensor, "B C T H W"]
@@ -27,13 +30,13 @@ Levels = Float[Tensor, "B 1 T H W"]  # each latent's noise level (sigma); equal 
 class NoiseLevels(Strict):
     """Configures logit-normal noise levels: sigma = sigmoid(normal(mean, std)).
 
-    For a refiner, this is multiplied by its starting sigma.
+    For a refiner, sigma is then multiplied by the noise level at which the refiner starts.
     """
 
     mean: float
     std: PositiveFloat
-    # Fraction of the clips that get the highest noise level. At any lower level the background shows through the
-    # noise, so only these clips teach the model to take the background from the prompt.
+    # Fraction of the clips that get the highest noise level. At any lower level, the model can see the scene's
+    # background through the noise. So only these clips teach the model to draw the background that the prompt names.
     highest: float = Field(default=0, ge=0, le=1)
 
 
@@ -51,14 +54,16 @@ def load_backbone(path: Path) -> HybridBackbone:
 def make_tokens(noisy: Latents, levels: Levels, *, video: VideoShape, guides: GuideTokens | None = None) -> Tokens:
     """Turn noisy latents, and any guide tokens such as keyframes, into the backbone's input, on the device of `noisy`.
 
-    All tokens of a frame have one noise level, and so do all guides. `group` is set so that such a level is embedded
-    only once.
+    All tokens of a frame have one noise level, and all guide tokens have one noise level. The result's `group` tells the
+    backbone how many consecutive tokens always share a level, so that it embeds the level only once for them.
     """
     device = noisy.device
     if guides is not None:
         guides = GuideTokens(guides.values.to(device), guides.positions.to(device), guides.levels.to(device))
     tokens = tokens_of(noisy, levels=levels.to(device), positions=grid_positions(video, grid=GRID).to(device), guides=guides)
-    return replace(tokens, group=math.gcd(noisy.shape[3] * noisy.shape[4], 0 if guides is None else guides.values.shape[1]))
+    tokens_per_frame = noisy.shape[3] * noisy.shape[4]
+    guide_tokens = 0 if guides is None else guides.values.shape[1]
+    return replace(tokens, group=math.gcd(tokens_per_frame, guide_tokens))
 
 
 def predict_velocity(

@@ -6,24 +6,26 @@ import torch
 from jaxtyping import Float
 from torch import Tensor
 
-# Batches are joined until they have this many rows; for fewer, adding a product to the sums costs more than computing it.
+# Small batches are joined until they have this many rows. Each batch adds a D x D product to a running sum, and with
+# fewer rows that addition would cost more than computing the product.
 MIN_JOINED_ROWS = 4096
 
 Rows = Float[Tensor, "N D"]  # N samples of D features
 
 
 def principal_components(batches: Iterable[Rows], *, count: int) -> tuple[Float[Tensor, " D"], Float[Tensor, "D K"], Float[Tensor, " K"]]:
-    """Return the mean of all rows, the `count` directions in which they vary most, and their standard deviation in each."""
-    total = 0
-    sums = torch.zeros(())
-    squares = torch.zeros(())
-    for (rows,) in _join_batches((batch,) for batch in batches):
-        total += len(rows)
+    """Return the mean of all rows, the `count` directions in which the rows vary most, and the standard deviation along each."""
+    num_rows = 0
+    sums = torch.zeros(())  # the sum of the rows; this scalar zero takes its shape from the first addition
+    gram = torch.zeros(())  # X^T X, where X holds all rows
+    for (rows,) in _join_batches((batch,) for batch in batches):  # `_join_batches` takes and yields tuples of tensors
+        num_rows += len(rows)
         sums = sums + rows.sum(dim=0).cpu().double()
-        squares = (rows.T @ rows).cpu().double().add_(squares)
-    mean = sums / total
-    # Iterating on a subspace of 2 * count directions finds the top `count` in a tenth of the time of a full decomposition.
-    directions, variances, _ = torch.svd_lowrank(squares / total - mean.outer(mean), q=2 * count, niter=4)
+        gram = (rows.T @ rows).cpu().double().add_(gram)
+    mean = sums / num_rows
+    # The argument is the covariance matrix. Iterating on a subspace of 2 * count directions finds its top `count`
+    # eigenvectors in a tenth of the time of a full decomposition.
+    directions, variances, _ = torch.svd_lowrank(gram / num_rows - mean.outer(mean), q=2 * count, niter=4)
     return mean.float(), directions[:, :count].float(), variances[:count].sqrt().float()
 
 
@@ -32,12 +34,12 @@ def fit_linear_map(batches: Iterable[tuple[Rows, Rows]], *, ridge: float) -> Flo
 
     The penalty `ridge` is relative to the mean square of the inputs.
     """
-    squares, products = torch.zeros(()), torch.zeros(())
+    gram, cross_products = torch.zeros(()), torch.zeros(())  # X^T X and X^T Y, for all inputs X and targets Y
     for inputs, targets in _join_batches(batches):
-        squares = (inputs.T @ inputs).cpu().double().add_(squares)
-        products = (inputs.T @ targets).cpu().double().add_(products)
-    penalty = ridge * squares.diagonal().mean().clamp(min=1e-12)
-    return torch.linalg.solve(squares + penalty * torch.eye(len(squares), dtype=torch.double), products).float()
+        gram = (inputs.T @ inputs).cpu().double().add_(gram)
+        cross_products = (inputs.T @ targets).cpu().double().add_(cross_products)
+    penalty = ridge * gram.diagonal().mean().clamp(min=1e-12)
+    return torch.linalg.solve(gram + penalty * torch.eye(len(gram), dtype=torch.double), cross_products).float()
 
 
 def _join_batches(batches: Iterable[Sequence[Rows]]) -> Iterator[list[Rows]]:

@@ -1,11 +1,14 @@
-"""Run a single step of the denoising loop of a diffusers pipeline, from a state that is plain data.
+"""Run the denoising loop of a diffusers pipeline one step at a time, so that requests can be batched and preempted.
 
-Diffusers offers only the whole loop, so each step is a new call of the pipeline:
+Between two steps, a request is plain data (`LoopState`). Diffusers offers only the whole loop, so each step calls the
+pipeline anew and fast-forwards it. For example, with three iterations finished:
 
-1. The pipeline's `interrupt` property skips all finished iterations but the last.
-2. The last finished iteration is replayed without the transformer: `scheduler.step` returns the saved result, and
+1. Iterations 1 and 2 are skipped, by making the pipeline's `interrupt` property return True.
+2. Iteration 3 is replayed without the transformer. Our replacement for `scheduler.step` returns the saved result, and
    restores the states of the scheduler and the random generator.
-3. The next iteration is computed, and the call is ended there. After the final step, it runs on until `vae.decode`.
+3. Iteration 4 is computed, and then we abort the pipeline's call.
+
+After the final iteration, the call is not aborted until it reaches `vae.decode`.
 """
 
 import itertools
@@ -29,14 +32,17 @@ from aiprod_components.stages.block_cache import BlockResiduals
 
 Predict = Callable[[list[PassRequest]], list[Predicted]]  # computes forward passes of the transformers
 PassKey = tuple[str, int]  # identifies a forward pass: its transformer's name, and its number within the step
-Arguments = tuple[tuple[Any, ...], dict[str, Any]]
+Arguments = tuple[tuple[Any, ...], dict[str, Any]]  # the positional and keyword arguments of a call
 GUIDANCE_PASSES: tuple[Pass, ...] = ("conditional", "unconditional")  # the guidance passes of a step, by number
 PROMPT_ARGUMENT = "encoder_hidden_states"  # the argument in which Wan's transformers get the prompt
 
 
 @dataclass(frozen=True)
 class LoopState:
-    """A request between two steps. Steps are numbered over the whole schedule; this stage runs those from `begin` to `end`.
+    """The state of a request between two sampler steps.
+
+    Several stages may share one schedule. Steps are numbered over the whole schedule, and this stage runs the steps from
+    `begin` up to `end`. A "pass" is one forward pass of a transformer; a guided step has two.
 
     - `taken`: the number of steps finished so far, including those of an earlier stage.
     - `carried`: what the next step needs from the last step: the transformer's prediction, the scheduler's output and
@@ -47,8 +53,9 @@ class LoopState:
     - `prepared`: the initial noise from the pipeline's `prepare_latents`, and the generator's state after that call.
       Later steps reuse both instead of drawing the noise again.
     - `predicted_clean`: the clean latents that the last step predicted, for previews and drafts.
-    - `cached`: results of the last step's passes, for the block cache or for passes that the next step skips.
-    - `pass_inputs`: the transformer's arguments for each cached pass, from which its result can be recomputed.
+    - `cached`: the residuals that the transformer's blocks added in earlier passes. Step skipping reuses these residuals
+      instead of computing the blocks.
+    - `pass_inputs`: the transformer's arguments for each pass in `cached`, from which the residuals can be recomputed.
     - `guidance`: how each step is guided, if the request guides only some steps.
     """
 
@@ -67,6 +74,7 @@ class LoopState:
 
     @property
     def done(self) -> int:
+        """The number of steps that this stage has finished. Unlike `taken`, it leaves out the steps of an earlier stage."""
         return self.taken - self.begin
 
     @property

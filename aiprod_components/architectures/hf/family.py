@@ -1,4 +1,6 @@
-"""Define the base class of families whose weights are a folder in diffusers' layout, with one subfolder per part (`vae`, `transformer`).
+"""Define the base class of families whose weights are a folder in diffusers' layout.
+
+Such a folder has one subfolder for each "part" of the model, such as `vae` or `transformer`.
 
 The diffusers and transformers libraries are imported only when a stage loads a part.
 """
@@ -52,9 +54,11 @@ PACKAGES = ("diffusers", "transformers", "accelerate")  # the optional dependenc
 class FolderFamily(Family):
     """A model in a diffusers folder, whose parts are loaded on demand.
 
-    `hub` is the repository that the folder comes from, if any. A part's weights are then downloaded only when it is
-    loaded or pulled. `components` are AIPROD's own networks, such as RAFT for optical flow, stored as files beside
-    the parts' folders.
+    `hub` names the Hugging Face repository that the folder comes from, if any. A part's weights are then downloaded only
+    when a stage loads the part, or by `aiprod pull`.
+
+    `components` lists AIPROD's own networks that the model uses besides its parts, such as RAFT for optical flow. Their
+    weights are files beside the parts' folders.
     """
 
     options: ComputeOptions
@@ -67,7 +71,7 @@ class FolderFamily(Family):
         return self.weights
 
     def part(self, name: str) -> Path:
-        """Return the folder of a part. `replaced_folders` maps a part to another model folder that supplies it instead."""
+        """Return the folder of a part. If `replaced_folders` names another model's folder for this part, look there."""
         return self.replaced_folders.get(name, self.folder) / name
 
     def class_of(self, name: str) -> tuple[str, str]:

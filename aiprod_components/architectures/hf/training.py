@@ -1,4 +1,7 @@
-"""Support the training of any diffusers transformer: place its weights, save them, and check that diffusers can load its LoRA."""
+"""Provide helpers to train any diffusers transformer.
+
+They place its weights on the GPU or in RAM, save the weights, and check that diffusers can load a LoRA trained for it.
+"""
 
 from collections.abc import Mapping
 from dataclasses import replace
@@ -21,7 +24,10 @@ Options = TypeVar("Options", bound=ComputeOptions)
 
 
 def place_for_training(transformer: Any, options: Options, placement: Placement) -> Options:
-    """Apply offloading and gradient checkpointing as `placement` says. Return the options still to be applied by `prepare_transformer`."""
+    """Apply offloading to RAM and gradient checkpointing, as `placement` says.
+
+    Return `options`, adjusted for training. The caller then applies them to the transformer with `prepare_transformer`.
+    """
     # Training always uses PyTorch's attention, even in passes without gradients: on a GPU, autocast makes queries and
     # keys FP32, which FlashAttention refuses.
     options = replace(options, attention=NATIVE)
@@ -44,7 +50,8 @@ def _offload(block: nn.Module, options: ComputeOptions) -> None:
             layer.register_buffer("scale", scale)
         if torch.cuda.is_available():
             weight = weight.pin_memory()
-        del layer.weight  # as a plain attribute, it stays in RAM when the network is moved
+        # Replace the parameter with a plain tensor attribute, which `.to(device)` does not move out of RAM.
+        del layer.weight
         layer.weight = weight  # type: ignore[assignment]
         layer.forward = partial(_multiply_offloaded, layer)  # type: ignore[method-assign]
 

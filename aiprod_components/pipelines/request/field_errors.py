@@ -10,7 +10,8 @@ from pydantic_core import ErrorDetails
 
 from aiprod_components.errors import InvalidRequestError, Subcode, shown
 
-# For each of our fields, the names that other servers and libraries use for it, separated by spaces.
+# Maps each of our fields to the names that other servers and libraries use for it. An unknown field with such a name
+# gets our field as a suggestion. Each value is a list of names, separated by spaces.
 OTHER_NAMES: dict[str, str] = {
     "prompt": "text description caption input_text",
     "negative_prompt": "negative neg_prompt uncond_prompt",
@@ -31,7 +32,8 @@ OTHER_NAMES: dict[str, str] = {
 }
 NO_FIELDS: Mapping[str, str] = {}  # an empty mapping, as a default argument
 MAX_LISTED = 8  # max fields that an error lists; `GET /v1/models` has them all
-# Advice for unknown fields that clients often send, and that have no counterpart to suggest.
+# Advice for unknown fields that clients often send, and for which we have no field to suggest. In the texts, "it" is the
+# unknown field. For example, `input` is a wrapper object whose fields belong at the top level of the request.
 UNKNOWN_FIELD_HINTS: dict[str, str] = {
     "n": "a request makes one video; leave it out, and send a request for each",
     "draft": "only a video that this server denoises itself can stop early and go on later; leave it out",

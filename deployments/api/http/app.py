@@ -34,7 +34,7 @@ from deployments.version import RELEASE
 
 
 class QuietDisconnects:
-    """Keeps a disconnect from being logged and traced as an error (ASGI middleware)."""
+    """An ASGI middleware that keeps a client's disconnect from being logged and traced as an error."""
 
     def __init__(self, app: ASGIApp) -> None:
         self._app = app
@@ -43,7 +43,8 @@ class QuietDisconnects:
         async def receive_until_gone() -> Message:
             try:
                 return await receive()
-            except TaskCancelledError:  # when Serve cancels a request, it also cancels this read from the proxy
+            # `receive` reads from Serve's proxy. When Serve cancels a request, that read is cancelled too.
+            except TaskCancelledError:
                 return {"type": "http.disconnect"}
 
         with suppress(ClientDisconnect):
@@ -51,17 +52,17 @@ class QuietDisconnects:
 
 
 def make_app(service: VideoService, reader: RequestReader, cluster: ClusterStatus) -> FastAPI:
-    """Make the FastAPI application of a service."""
-    # Turn off FastAPI's documentation pages, which `explorer` replaces. They load scripts from another site, and those
-    # scripts could read the API key that the playground stores in the browser.
-    pages: dict[str, Any] = {"docs_url": None, "redoc_url": None}
+    """Make the FastAPI application that exposes `service` over HTTP."""
+    # Turn off FastAPI's documentation pages. They load scripts from another site, and those scripts could read the API
+    # key that the playground stores in the browser. Our module `explorer` serves /docs instead.
+    no_docs_pages: dict[str, Any] = {"docs_url": None, "redoc_url": None}
     # Turn off FastAPI's tracing: its root spans would split the trace that begins at Serve's proxy.
-    app = FastAPI(title="AIPROD", version=RELEASE, description="Video generation.", telemetry={"tracing": False}, **pages)
+    app = FastAPI(title="AIPROD", version=RELEASE, description="Video generation.", telemetry={"tracing": False}, **no_docs_pages)
     app.add_middleware(QuietDisconnects)
     app.add_middleware(TracedRequests)
     errors.install(app)
     app.add_middleware(CountedRequests)
-    access = Access(service, cluster.allowed_origins)
+    access = Access(service, cluster.allowed_origins)  # authorizes each request
     server = ServerRoutes(service, cluster)
     routers = (
         VideoRoutes(service, cancelled_as=cluster.cancelled_as),

@@ -1,4 +1,7 @@
-"""Train the miniature's audio VAE and vocoder on the synthesized audio of its scenes."""
+"""Train the audio VAE and the vocoder of the miniature, our demo model, on synthesized audio.
+
+The miniature learns from rendered scenes of simple shapes. Some motions in these scenes, such as a bounce, make a sound.
+"""
 
 import math
 import random
@@ -20,17 +23,18 @@ from aiprod.training.objectives.sources import Waveforms
 from aiprod_components.files.written_values import Strict
 
 AUDIBLE_MOTIONS = ("bounces", "moves left", "moves right", "moves up", "moves down")  # the motions that make a sound
-MIN_GAIN = 0.25  # min random gain, so that the VAE learns to encode uploads of any loudness
+MIN_GAIN = 0.25  # each scene's audio gets a random gain from this value to 1, so that the VAE learns uploads of any loudness
 
 
 class AudioBatch(Strict):
     """Configures a batch of audio clips."""
 
-    batch: PositiveInt
+    batch: PositiveInt  # clips in a batch
     latents: PositiveInt  # length of each clip, in latent frames
     sounding: float = Field(ge=0, le=1)  # fraction of the scenes that are forced to have an audible motion
-    foreign: float = Field(default=0.0, ge=0, le=1)  # fraction of random noises and tones unlike any scene's, as users upload
-    mix: SceneMix = SceneMix()
+    # Fraction of the clips that are random noises and tones instead of scenes. They prepare the networks for users' uploads.
+    foreign: float = Field(default=0.0, ge=0, le=1)
+    mix: SceneMix = SceneMix()  # which kinds of scenes are drawn
 
     @property
     def foreign_rows(self) -> int:
@@ -60,7 +64,7 @@ class AudioSource:
     rate: int
 
     def draw(self, number: int, rng: random.Random) -> Waveforms:
-        """Render the batch `number`. Each scene's audio gets a random gain, and the first `foreign_rows` clips are random noises."""
+        """Render a batch from `rng`; the batch's `number` is not used. The first `foreign_rows` clips are random noises."""
         settings = self.sounds
         audible_mix = replace(settings.mix, motions=AUDIBLE_MOTIONS)
         mixes = [audible_mix if rng.random() < settings.sounding else settings.mix for _ in range(settings.batch)]
