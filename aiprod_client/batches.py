@@ -18,13 +18,16 @@ from aiprod_client.video import JobError, VideoJob
 
 MAX_LINES = 50_000  # the server's limit on the requests of one batch
 MAX_BATCH_BYTES = 200_000_000  # the server's limit on the size of a batch's file
-FINAL_STATUSES = ("completed", "expired", "failed", "cancelled")  # the final statuses of a batch
-POLL_SECONDS = 1.0  # between two checks of a batch's progress
+FINAL_STATUSES = ("completed", "expired", "failed", "cancelled")  # a batch with one of these statuses has ended
+POLL_SECONDS = 1.0  # the interval between two checks of a batch's progress
 
 
 @dataclass(frozen=True)
 class Batch:
-    """A batch of `total` requests, also called lines. `completed` and `failed` are counts. `record` is the server's whole response."""
+    """A batch of `total` requests. A request is also called a line, because it is one line of the batch's file.
+
+    `completed` and `failed` count the requests that have succeeded and failed. `record` is the server's whole response.
+    """
 
     id: str
     status: str

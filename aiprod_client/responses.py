@@ -42,7 +42,11 @@ def error_of(response: httpx2.Response) -> AiprodClientError:
 
 
 def read_record(response: httpx2.Response, *, required: str) -> dict[str, Any]:
-    """Return the response's JSON object. Raises AiprodClientError if it lacks the field `required`, as another server's would."""
+    """Return the response's JSON object.
+
+    `required` names a field that an AIPROD server always sends in this response. If that field is missing, the URL leads
+    to some other server, and AiprodClientError is raised.
+    """
     try:
         record = response.json()
     except ValueError:

@@ -37,6 +37,7 @@ def verify_webhook(payload: bytes, headers: Mapping[str, str], secret: str) -> d
     _check_time(lowercase["webhook-timestamp"])
     signed = b".".join([lowercase["webhook-id"].encode(), lowercase["webhook-timestamp"].encode(), payload])
     expected = base64.b64encode(hmac.digest(_key(secret), signed, hashlib.sha256))
+    # The header may list several signatures, as in "v1,BASE64 v1,BASE64". One of them must match.
     signatures = (signature.partition(",") for signature in lowercase["webhook-signature"].split(" "))
     if not any(hmac.compare_digest(expected, given.encode()) for version, _, given in signatures if version == "v1"):
         raise _refused("the webhook's signature does not match its body and the secret")

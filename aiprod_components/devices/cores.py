@@ -18,7 +18,7 @@ QUOTA_FILES = (("cpu.max",), ("cpu.cfs_quota_us", "cpu.cfs_period_us"))
 MEMORY_FILES = ("memory.max", "memory.high", "memory.limit_in_bytes")
 THREADS_VARIABLE = "OMP_NUM_THREADS"  # the environment variable that sets the thread count of torch and NumPy
 
-_defaults: dict[str, str] = {}  # the variables that `limit_default_threads` has set
+_defaults: dict[str, str] = {}  # the environment variables that `limit_default_threads` has set, with their values
 
 
 def usable_cores() -> int:
@@ -28,14 +28,15 @@ def usable_cores() -> int:
 
 
 def cap_threads(wanted: int) -> int:
-    """Limit a thread count to the usable cores. It may have been chosen on a larger machine."""
+    """Limit a thread count to the number of usable cores. `wanted` may have been chosen for a larger machine."""
     return min(wanted, usable_cores())
 
 
 def limit_default_threads() -> None:
-    """Make torch and NumPy start with the usable cores. Call it before they are imported.
+    """Make torch and NumPy start one thread per usable core. Call this before they are imported.
 
-    On a whole machine they keep their own default, which leaves out hyperthreads.
+    If the process may use all of the machine's cores, nothing is set. The libraries then keep their own default,
+    which does not count hyperthreads.
     """
     cores = usable_cores()
     if THREADS_VARIABLE not in os.environ and cores < _host_cores():
@@ -44,8 +45,9 @@ def limit_default_threads() -> None:
 
 
 def environment_without_limit() -> dict[str, str]:
-    """Return the environment without the default of `limit_default_threads`, which would override Ray's setting for
-    each worker.
+    """Return the environment for a child process, without the variable that `limit_default_threads` has set.
+
+    Ray sets each worker's thread count itself, and an inherited variable would override that.
     """
     return {name: value for name, value in os.environ.items() if _defaults.get(name) != value}
 

@@ -1,7 +1,9 @@
 """Condition a sampling run on given latents, such as an input image or a reference video.
 
-Pinned latents replace part of the video's latents, and get less noise or none. Guides are appended to the video as
-extra tokens.
+There are two ways to do so:
+
+- "Pinned" latents replace a part of the video's latents, such as the first frame. They get less noise, or none.
+- A "guide" is not part of the video. Its latents are appended to the video's tokens, so that the network attends to them.
 """
 
 from collections.abc import Iterable, Sequence
@@ -39,14 +41,13 @@ def guide_tokens(
 ) -> GuideTokens:
     """Turn a guide's latents into tokens at the noise level `level`.
 
-    A network may merge each `patch` neighbouring tokens of a row. Rows are padded to a multiple of `patch`, so that
-    no such group spans two rows.
+    Some networks merge every `patch` adjacent tokens into one. So each row of a frame is padded to a multiple of `patch`
+    tokens. Otherwise the end of one row would be merged with the start of the next.
     """
     _, _, frames, height, width = latents.shape
     values = pad_rows_to_patches(rearrange(latents, "b c t h w -> b (t h w) c"), width=width, patch=patch)
-    padded_positions = pad_rows_to_patches(
-        repeat(positions, "n c -> b n c", b=len(latents), n=frames * height * width), width=width, patch=patch
-    )
+    batch_positions = repeat(positions, "n c -> b n c", b=len(latents), n=frames * height * width)
+    padded_positions = pad_rows_to_patches(batch_positions, width=width, patch=patch)
     return GuideTokens(values, padded_positions, torch.full(values.shape[:2], level, device=values.device))
 
 

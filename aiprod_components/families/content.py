@@ -9,19 +9,22 @@ from aiprod_components.files.digests import digests_of_files
 
 @dataclass(frozen=True)
 class NetworkContent:
-    """What identifies a network's weights: its local `files`, and other `metadata`, such as its config or the Hub's file hashes."""
+    """Holds what identifies a network's weights."""
 
-    metadata: object
-    files: tuple[Path, ...] = ()
+    metadata: object  # any value that can be compared, such as the network's config or the Hub's hashes of its files
+    files: tuple[Path, ...] = ()  # the local files of the weights
 
     def equals(self, other: "NetworkContent", *, is_exact: bool) -> bool:
-        """Return whether metadata and files are equal. Files are compared by sampled blocks, or with `is_exact` by all their bytes."""
+        """Return whether the metadata and the files' contents are equal.
+
+        With `is_exact`, all bytes of the files are compared. Without it, large files are only spot-checked, which is faster.
+        """
         if self.metadata != other.metadata or len(self.files) != len(other.files):
             return False
         pairs = [(mine, theirs) for mine, theirs in zip(self.files, other.files, strict=True) if not mine.samefile(theirs)]
         if any(mine.stat().st_size != theirs.stat().st_size for mine, theirs in pairs):
             return False
-        if is_exact:  # sampling would miss a single new row in an embedding table
+        if is_exact:  # a spot check could miss a small change, such as one new row in an embedding table
             digests = digests_of_files([file for pair in pairs for file in pair])
             return digests[::2] == digests[1::2]  # the digests alternate between the two networks
         return all(sample_of_file(mine) == sample_of_file(theirs) for mine, theirs in pairs)

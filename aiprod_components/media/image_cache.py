@@ -1,4 +1,7 @@
-"""Cache the images that a stage decoded most recently. Two-stage generation needs each image twice, at two sizes."""
+"""Cache the images that a stage decoded most recently.
+
+Stage 1 and stage 2 need the same input image at different sizes. With the cache, the image is decoded only once.
+"""
 
 from collections.abc import Callable, Hashable
 
@@ -6,7 +9,7 @@ import numpy as np
 
 from aiprod_components.byte_cache import ByteCache
 
-MAX_BYTES = 128_000_000  # one image of 8K, or three of 12 megapixels
+MAX_BYTES = 128_000_000  # enough for the pixels of one 8K image, or of three 12-megapixel photos
 MIN_BYTES = 1_000_000  # each image counts as at least this many bytes, so that tiny ones do not pile up
 
 
@@ -17,5 +20,5 @@ class ImageCache:
         self._cached = ByteCache[Hashable, np.ndarray](max_bytes)
 
     def get(self, key: Hashable, read: Callable[[], np.ndarray]) -> np.ndarray:
-        """Return the cached pixels, or call `read` for them. Callers must not modify them."""
+        """Return the pixels that are cached under `key`, or else call `read` and cache its result. Do not modify the pixels."""
         return self._cached.get_or_read(key, read, measure=lambda pixels: max(pixels.nbytes, MIN_BYTES))

@@ -40,22 +40,25 @@ class AudioToVideo(Upscaled, GuidedVideo, frozen=True):
     def derived_defaults(cls, given: Mapping[str, Any], family: Family) -> dict[str, Any]:
         """Default to the shortest video that lasts as long as the audio, within the family's limits. Silence fills any remainder.
 
-        The video has at least two latent frames; `check` refuses audio that is too short for them.
+        The video has at least two latent frames. If the audio is too short for those, `check` refuses the request later.
         """
         try:
             seconds = probe_audio(GivenAudio.model_validate(given["sound"]).sound)
-        except (KeyError, ValidationError):
+        except (KeyError, ValidationError):  # the field is missing or invalid, which the request's validation will report
             return {}
         rate = frame_rate_of(given, otherwise=family.video.frame_rate)
+        # 1e-6 keeps a float such as 239.9999999 from being rounded down.
         max_frames = int(min(family.limits.max_seconds * rate + 1e-6, family.limits.max_frames))
         frames = min(_frames_to_cover(seconds, rate, family.grid), max_frames)
+        # The first latent frame stands for one video frame, and each further one for `grid.time` video frames.
         latent_frames = max((frames - 1) // family.grid.time, 1) + 1
         return {"num_frames": family.grid.frames_in(latent_frames)}
 
     @property
     def source_frames(self) -> int:
-        """The number of frames that go with the given audio. Later ones belong to an extension, whose audio is
-        generated.
+        """The number of frames that the given audio accompanies.
+
+        If the video has been extended, this is its first length, `extends[0]`. The added frames get generated audio.
         """
         return self.extends[0] if self.extends else self.num_frames
 
@@ -63,8 +66,8 @@ class AudioToVideo(Upscaled, GuidedVideo, frozen=True):
         return {"sound": self.sound.sound}
 
     def frame_count_limits(self, family: Family) -> tuple[int, float]:
-        # The video may last until one frame after the audio's end, or until the next length that the latent grid
-        # allows.
+        # The maximum is the larger of two lengths: the audio's length plus one frame, and the audio's length rounded
+        # up to a frame count that the VAE can encode.
         seconds = probe_audio(self.sound.sound)
         return 1, max(int(seconds * self.frame_rate + 1e-6) + 1, _frames_to_cover(seconds, self.frame_rate, family.grid))
 

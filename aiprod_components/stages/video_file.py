@@ -1,4 +1,8 @@
-"""Turn decoded frames into the finished file: watermark, hash and check them, take thumbnails, and encode them with their audio."""
+"""Turn decoded frames into the finished video or image file.
+
+The frames get a watermark, and are encoded together with the audio. Meanwhile they are hashed, thumbnails are taken, and
+a technical check looks for defects.
+"""
 
 import hashlib
 from collections.abc import Callable, Iterator
@@ -25,20 +29,21 @@ from aiprod_components.values import Finding, Footage, Video
 from aiprod_components.watermarks import Watermark
 
 Pixels = UInt8[Tensor, "1 t H W 3"]
-CHUNK = 16  # frames that are copied from the device at a time
-PIECE_BYTES = 100_000_000  # max bytes of frames that are processed at a time: about 16 frames of 1080p
-CACHED_BYTES = 4_000_000  # bytes that are watermarked at a time, few enough to stay in the CPU's cache
+CHUNK = 16  # the number of frames that are copied from the GPU to RAM at a time
+PIECE_BYTES = 100_000_000  # a larger chunk of frames is split into pieces of at most this size: about 16 frames of 1080p
+CACHED_BYTES = 4_000_000  # a thread watermarks about this many bytes of frames at a time, few enough for the CPU's cache
 
 
 def make_video(chunks: Iterator[Pixels], call: DecodeVideo, *, watermark: Watermark | None, encoder: Encoder) -> Video:
-    """Encode chunks of frames as they arrive, and return the finished video. Its digest is the SHA-256 of the
-    watermarked frames.
+    """Encode chunks of frames as they arrive, and return the finished video.
+
+    The video's `digest` is the SHA-256 of the watermarked frames.
     """
     digest = hashlib.sha256()
     check = TechnicalCheck(call.video.frame_rate)
     thumbnails = Thumbnails(call.video.num_frames)
     threads = threads_for(height=call.video.height, width=call.video.width)
-    # These read each chunk in parallel, while the encoder encodes it.
+    # These three functions read each chunk in parallel threads, while the encoder encodes the chunk.
     readers: tuple[Callable[[Pixels], None], ...] = (
         lambda frames: digest.update(frames.contiguous().numpy().data),
         lambda frames: thumbnails.add_frames(frames[0].numpy()),
@@ -47,20 +52,21 @@ def make_video(chunks: Iterator[Pixels], call: DecodeVideo, *, watermark: Waterm
 
     def watermarked_chunks() -> Iterator[Pixels]:
         start = 0
+        # `call.kept_frames` are frames of an uploaded video that must stay unchanged. They replace the decoded frames.
         for chunk in with_preserved_frames(_in_pieces(chunks), call.kept_frames, call.video):
             marked = _with_watermark(chunk, watermark, start=start)
             readings = [threads.submit(read, marked) for read in readers]
-            yield marked  # the encoder reads them meanwhile
+            yield marked  # the encoder works on the chunk while the readers run
             for reading in readings:
                 reading.result()
             start += chunk.shape[1]
 
     audio = _audio_of(call, seconds=call.video.seconds)
     data = _encode(watermarked_chunks(), call, encoder, sound=audio)
-    image = cast(Latents | None, call.picture)
-    findings = check.findings(sound=audio, picture=None if image is None else image.picture)
-    # A video's quality is the lowest score among its chunks' drafts. `call.enough` is the request's quality
-    # threshold.
+    first_image = cast(Latents | None, call.picture)  # the image that the video should begin with
+    findings = check.findings(sound=audio, picture=None if first_image is None else first_image.picture)
+    # `call.drafts` has the stage 1 results that were chosen by their scores, for each part of the video.
+    # The video's quality is the lowest of these scores. `call.enough` is the request's threshold for the quality.
     scores = [cast(Latents, draft).score for draft in call.drafts]
     quality = min((score for score in scores if score is not None), default=None)
     if quality is not None and quality < call.enough:

@@ -1,6 +1,7 @@
-"""Share the feeder's work on batches fairly among tenants.
+"""Share the work on batches fairly among tenants.
 
-A tenant with a hundred batches that wait for a slow media host must not hold up the other tenants.
+The feeder (`feeder.py`) turns the requests in batches into jobs, and collects their results. It queues that work here.
+One tenant may have a hundred batches that wait for a slow media host. Those batches must not hold up other tenants.
 """
 
 import asyncio
@@ -21,19 +22,20 @@ Action = Callable[[], Awaitable[None]]
 
 
 class FairQueue:
-    """Runs a batch's actions in a background task, at most one task per batch. Calls `on_end` when a task has finished."""
+    """Runs each batch's actions in a background task. A batch has at most one task. Calls `on_end` when a task has finished."""
 
     def __init__(self, on_end: Callable[[], None]) -> None:
         self._on_end = on_end
         self._tasks: dict[str, asyncio.Task[None]] = {}  # by batch id
         self._failures: dict[str, int] = {}  # consecutive failures, by batch
         self._tenants = defaultdict[str, asyncio.Lock](asyncio.Lock)  # a tenant's batches run one at a time
-        self._all = asyncio.Semaphore(MAX_CONCURRENT_BATCHES)
+        self._all = asyncio.Semaphore(MAX_CONCURRENT_BATCHES)  # limits the running batches of all tenants together
 
     def forget_ended(self) -> None:
         """Forget the finished tasks, so that `start` accepts their batches again.
 
-        Call this before reading the batches from the database: otherwise a task could change a batch after it was read.
+        Call this before reading the batches from the database, not after. Otherwise a task could change its batch after
+        the read, finish and be forgotten. `start` would then accept the outdated copy of that batch.
         """
         self._tasks = {batch: task for batch, task in self._tasks.items() if not task.done()}
 

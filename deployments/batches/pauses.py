@@ -1,18 +1,22 @@
-"""Compute the exponential backoff after a failure: for a batch, for one of its lines, or for a host that serves its media."""
+"""Compute how long work on a batch pauses after a failure, with exponential backoff.
+
+A batch is a file with one request per line. A pause applies to the whole batch, to one line whose media URL has failed,
+or to all URLs of a failing host.
+"""
 
 from collections.abc import Mapping
 
 from aiprod_components.errors import HostUnavailableError
 from deployments.jobs.batches import FailingHost, Obstacle
 
-# First and longest pauses, in seconds. Each pause is twice the one before.
-BATCH_PAUSE = 5.0
+# The first and the longest pause, in seconds. Each pause is twice as long as the one before.
+BATCH_PAUSE = 5.0  # for a whole batch
 MAX_BATCH_PAUSE = 300.0
-MEDIA_PAUSE = 15.0
+MEDIA_PAUSE = 15.0  # for a media URL, or for its host
 MAX_MEDIA_PAUSE = 1800.0
 
 HOST_DOWN_FAILURES = 3  # after this many failures in a row, the whole host counts as down, and not only the URL
-MAX_HOSTS = 32  # failing hosts that a batch remembers
+MAX_HOSTS = 32  # max number of failing hosts that a batch remembers
 
 
 def batch_pause(failures: int) -> float:
@@ -22,8 +26,8 @@ def batch_pause(failures: int) -> float:
 
 def media_pause(failures: int, error: HostUnavailableError) -> float:
     """Return the seconds until a URL or a host is tried again: the backoff, or the host's `Retry-After` if that is longer."""
-    own = min(MEDIA_PAUSE * _backoff_factor(failures), MAX_MEDIA_PAUSE)
-    return max(own, error.retry_after)
+    backoff = min(MEDIA_PAUSE * _backoff_factor(failures), MAX_MEDIA_PAUSE)
+    return max(backoff, error.retry_after)
 
 
 def add_failure(
@@ -33,9 +37,9 @@ def add_failure(
     *,
     now: float,
 ) -> dict[str, FailingHost]:
-    """Return a batch's failing hosts, by name, with one more failure of `error.host`.
+    """Count one more failure of `error.host`, and return an updated copy of `hosts`, a batch's failing hosts by name.
 
-    `obstacle` describes the error for the client. Only the MAX_HOSTS hosts that failed last are kept.
+    `obstacle` is the same error in the form that clients see. Only the MAX_HOSTS hosts that failed most recently are kept.
     """
     others = dict(hosts)
     before = others.pop(error.host, None)

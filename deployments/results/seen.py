@@ -1,7 +1,8 @@
-"""Find the steps that produced frames which a client already has, such as the beginning of an extended video.
+"""Find out whether a job would sample frames again that its client has already seen.
 
-The server must notice if such frames would be sampled again, because they could come out differently. Changed weights
-give other frames. Even the same weights round differently in another batch, and a sampler magnifies that.
+For example, an extension of a video begins with the original video's frames. These normally come from the result cache.
+If they are sampled again, the server must notice, because they could come out differently. The weights may have changed.
+And even the same weights round differently in another batch, and a sampler magnifies the difference.
 """
 
 from collections.abc import Container, Iterable
@@ -17,15 +18,16 @@ from aiprod_components.plan import Plan, Ref
 def source_chunks(plan: Plan, request: VideoRequest, family: Family) -> tuple[str, ...]:
     """Return the names of the steps in an extension's plan that produce the frames and audio of the original video."""
     assert isinstance(request, Chunked), "only such a video is extended"
-    # A long video is made in chunks. `extends` has the frame counts of the earlier videos, so this rebuilds the request
-    # of the original video, to count its chunks.
-    source = request.model_copy(update={"num_frames": request.extends[-1], "extends": request.extends[:-1]})
-    count = len(source.spans(family))
+    # A long video is made in chunks, each with its own steps. To count the original video's chunks, rebuild its request.
+    # `extends` has the frame counts of the video before each extension. The last entry is that of the original video.
+    original = request.model_copy(update={"num_frames": request.extends[-1], "extends": request.extends[:-1]})
+    chunk_count = len(original.spans(family))
+    # The calls that decode the video and the audio have one input ("clip") per chunk. A clip refers to the step that makes it.
     calls = {step.name: step.call for step in plan.steps}
-    video = cast(DecodeVideo, calls[plan.output])
-    audio = calls[video.sound.step] if isinstance(video.sound, Ref) else None
-    audio_clips = audio.clips if isinstance(audio, DecodeAudio) else ()
-    return tuple(cast(Ref[Any], clip).step for clip in (*video.clips[:count], *audio_clips[:count]))
+    decode_call = cast(DecodeVideo, calls[plan.output])
+    audio_call = calls[decode_call.sound.step] if isinstance(decode_call.sound, Ref) else None
+    audio_clips = audio_call.clips if isinstance(audio_call, DecodeAudio) else ()
+    return tuple(cast(Ref[Any], clip).step for clip in (*decode_call.clips[:chunk_count], *audio_clips[:chunk_count]))
 
 
 def needs_sampling(plan: Plan, names: Iterable[str], *, cached: Container[str]) -> bool:

@@ -1,8 +1,10 @@
-"""Check before the server starts whether the stages that share a GPU (a `Group`) have enough memory.
+"""Check, before the server starts, that each GPU has enough memory for the stages that share it.
 
-If a family's smallest video cannot fit, the server refuses to start. That must never be a false alarm, so this
-check uses a lower bound of the memory.
-If the default video may not fit, the server only warns. That check uses the estimate of `aiprod fit`, with its safety margins.
+The stages on one GPU are a `Group`. There are two checks:
+
+- If a family's smallest video cannot fit, the server refuses to start. A refusal must never be a false alarm, so this
+  check uses a lower bound of the memory that is needed.
+- If the default video may not fit, the server only warns. This check uses the estimate of `aiprod fit`, with its safety margins.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -19,24 +21,28 @@ from aiprod_components.families.base import Family
 from aiprod_components.families.options import MemorySaving
 from aiprod_components.pipelines.request.video_request import VideoRequest
 
-LOWER_BOUND_FRACTION = 0.9  # the lower bound is this fraction of the estimated working memory, which is accurate within 10 %
+# Working memory is what a stage needs in addition to its weights. Its estimate is accurate within 10 %.
+# So this fraction of the estimate is a lower bound.
+LOWER_BOUND_FRACTION = 0.9
 
 
 def find_refusals(family: Family, groups: Sequence[Group], gpu: GPUKind) -> Iterator[str]:
-    """Yield a message for each group of stages that cannot fit the smallest video. Raises AiprodError if it cannot be rehearsed."""
+    """Yield a message for each group whose GPU is too small for the smallest video. Raises AiprodError if the rehearsal fails."""
     request = smallest_request(family)
     rehearsal = _rehearse(family, request, groups, gpu)
     for group in groups:
         needs = _needs_of(group, family, rehearsal, gpu)
-        # The lower bound: all weights, plus the working memory of only the largest replica, as if no two computed at once.
-        minimum = sum(each.weights for each in needs.values()) + LOWER_BOUND_FRACTION * max(each.working for each in _processes(needs))
-        if minimum > gpu.memory_gb * 1e9:
+        # The lower bound counts all weights, but only the largest working memory, as if no two replicas computed at once.
+        weight_bytes = sum(each.weights for each in needs.values())
+        max_working_bytes = max(each.working for each in _processes(needs))
+        min_bytes = weight_bytes + LOWER_BOUND_FRACTION * max_working_bytes
+        if min_bytes > gpu.memory_gb * 1e9:
             problem = f"{describe_group(group)}: not even the smallest video ({request.video.describe()}) fits on {_title(gpu)}"
-            yield f"{problem}, it needs at least {format_bytes(minimum)}; {_way_out(group, family, rehearsal, gpu)}"
+            yield f"{problem}, it needs at least {format_bytes(min_bytes)}; {_way_out(group, family, rehearsal, gpu)}"
 
 
 def find_warnings(family: Family, groups: Sequence[Group], gpu: GPUKind) -> Iterator[str]:
-    """Yield a message for each group of stages that may not fit the default video. Raises AiprodError if it cannot be rehearsed."""
+    """Yield a message for each group whose GPU may be too small for the default video. Raises AiprodError if the rehearsal fails."""
     request = default_request(family)
     rehearsal = _rehearse(family, request, groups, gpu)
     for group in groups:
@@ -48,7 +54,7 @@ def find_warnings(family: Family, groups: Sequence[Group], gpu: GPUKind) -> Iter
 
 
 def _rehearse(family: Family, request: VideoRequest, groups: Sequence[Group], gpu: GPUKind) -> Rehearsal:
-    """Rehearse a request, but only up to the last of its steps that runs in one of these groups."""
+    """Rehearse a request's plan. Stop after the last step whose stage is in one of the groups."""
     stages = {each.stage for group in groups for each in group if each.family == family.name}
     return Rehearsal(family, cut_after(request.plan(family), stages), gpu)
 

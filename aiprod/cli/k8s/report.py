@@ -8,17 +8,21 @@ from aiprod.kubernetes.cluster.service import Cluster, Event, Pod, Service
 from aiprod.kubernetes.cluster.verdict import Verdict
 
 HEALTHY = "healthy"
-MAX_PROBLEMS = 6  # the most problems that are printed above the tables; the JSON lists all
+MAX_PROBLEMS = 6  # max number of problems that are printed above the tables; the JSON lists all
 POD_FIELDS = ("name", "pool", "cluster", "phase", "is_ready", "restarts", "node", "waits_for")  # the columns for each pod
 
 
 def health_of(service: Service, verdict: Verdict) -> str:
-    """Summarize the service's health in one word: failed, starting, changing, degraded or healthy."""
+    """Summarize the service's health in one word: failed, starting, changing, degraded or healthy.
+
+    `verdict` is the result of `judge`: whether the service serves its current spec, is still starting it, or has failed.
+    """
     # KubeRay's `active` Ray cluster serves the traffic, and a `pending` one is about to replace it.
     if verdict.outcome == "fails" or (service.active and service.active.is_lost):
         return "failed"
     if service.active is None:
         return "starting"
+    # `generation` counts the changes of the service's spec, and `observed_generation` is the last one that KubeRay has seen.
     if service.pending or service.observed_generation < service.generation:
         return "changing"
     if verdict.problems or service.ready.status != "True":
@@ -28,6 +32,7 @@ def health_of(service: Service, verdict: Verdict) -> str:
 
 def as_json(service: Service, verdict: Verdict, warnings: Sequence[Event]) -> dict[str, Any]:
     """Return the service's state as JSON, for scripts."""
+    # A cluster's role is "active" or "pending". Its "groups" are KubeRay's worker groups, which this project calls pools.
     clusters = {
         role: {"name": cluster.name, "applications": cluster.applications, "groups": _groups(service, cluster)}
         for role, cluster in service.clusters.items()
@@ -39,7 +44,7 @@ def as_json(service: Service, verdict: Verdict, warnings: Sequence[Event]) -> di
         "ready": service.ready.status == "True",
         "conditions": {kind: each.status for kind, each in service.conditions.items()},
         "messages": {kind: each.message for kind, each in service.conditions.items()},
-        # During an upgrade KubeRay reports the applications of the pending cluster only.
+        # Take the applications of the first cluster that has any: during an upgrade, KubeRay reports only the pending cluster's.
         "applications": next((each["applications"] for each in clusters.values() if each["applications"]), {}),
         "groups": next((each["groups"] for each in clusters.values()), []),
         "pods": [_pod(pod) for pod in service.pods],

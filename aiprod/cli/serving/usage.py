@@ -18,7 +18,7 @@ NO_USAGE_MESSAGE = "no such job has ended in this period"
 
 GroupBy = Annotated[
     list[str] | None,
-    typer.Option(help="Some of tenant,key,user,model,day. [default: tenant,key,user]"),
+    typer.Option(help="Group the usage by one or more of tenant,key,user,model,day. [default: tenant,key,user]"),
 ]
 
 
@@ -36,7 +36,7 @@ def usage(
 ) -> None:
     """Report the usage of a period, by default the last 30 days.
 
-    A key with the scope admin or operator sees all tenants, any other key its own.
+    An API key with the scope admin or operator sees all tenants. Any other key sees only its own tenant.
     """
     if as_csv and as_json:
         raise InvalidRequestError("--csv excludes --json; leave one out", field="csv")
@@ -45,9 +45,10 @@ def usage(
         if as_csv:
             text = client.usage_csv(job_filter, group_by=group_by or ())
             typer.echo(_for_a_terminal(text) if sys.stdout.isatty() else text.encode(), nl=False)
-            if len(text.splitlines()) == 1:
+            if len(text.splitlines()) == 1:  # only the header line
                 err.say(NO_USAGE_MESSAGE)
-            for warning in client.usage(job_filter, group_by=("model",))["warnings"]:  # CSV has no place for them
+            # The CSV has no place for the report's warnings, so a second request fetches them as JSON.
+            for warning in client.usage(job_filter, group_by=("model",))["warnings"]:
                 warn(warning)
             return
         report = client.usage(job_filter, group_by=group_by or ())

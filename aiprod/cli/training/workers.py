@@ -14,12 +14,15 @@ if TYPE_CHECKING:
 
 Workers = Annotated[
     int | None,
-    typer.Option(min=1, help="Use so many workers of Ray Data, on the cluster that RAY_ADDRESS names, or else on this machine."),
+    typer.Option(min=1, help="Number of Ray Data workers. They run on this machine, or on the cluster that RAY_ADDRESS names."),
 ]
 
 
 def train_on(workers: int, training: "Training", watcher: "Watcher") -> None:
-    """Lock a run's folder, and train its unfinished networks: in this process if `workers` is 1, otherwise on Ray."""
+    """Train those networks of a training run that are not finished yet: in this process if `workers` is 1, otherwise on Ray.
+
+    The run's folder is locked meanwhile.
+    """
     from aiprod.training.finetune.run import claim_run
 
     with claim_run(training.folder):
@@ -33,7 +36,10 @@ def train_on(workers: int, training: "Training", watcher: "Watcher") -> None:
 
 
 def data_workers(workers: int, *, runs_model: bool) -> "MapShards":
-    """Return a function that maps work over shards of the clips with Ray Data. `runs_model` says whether that work runs a network."""
+    """Return a function that splits the clips into shards, and processes the shards on `workers` Ray Data workers.
+
+    Set `runs_model` if the processing runs a network. Each worker then gets larger shards, and a GPU if the cluster has any.
+    """
     _prepare_ray()
     from aiprod.training.on_ray.data_workers import DataWorkers
 

@@ -1,7 +1,8 @@
-"""Copy each pool's `min` and `max` from a RayService to its running RayCluster.
+"""Copy each pool's minimum and maximum number of pods from a RayService to its running RayCluster.
 
-A pool is a KubeRay worker group. KubeRay ignores a group's limits and tolerations when it compares the RayService with the
-RayCluster, so a change of only those would otherwise have no effect.
+A pool is a KubeRay worker group. KubeRay updates a RayCluster when it differs from its RayService, but that comparison
+ignores a group's minimum, maximum and tolerations. So without this file, changing only those values would have no effect.
+Tolerations are not copied; a change of them is only reported.
 """
 
 from collections.abc import Iterator
@@ -11,9 +12,12 @@ from aiprod.kubernetes.cluster.service import Cluster, Service, ray_path
 
 
 def resize_pools(server: ApiServer, service: Service) -> Iterator[str]:
-    """Resize the pools of the pending (new) cluster, or of the active one if none is pending. Yield a message for each difference."""
+    """Resize the pools of the service's cluster. Yield a message for each resized pool, and each pool with outdated tolerations.
+
+    During an upgrade, only the new ("pending") cluster is resized.
+    """
     wanted = {pool.name: pool for pool in service.pools}
-    for cluster in filter(None, [service.pending or service.active]):
+    for cluster in filter(None, [service.pending or service.active]):  # one cluster, or none if the service has none yet
         for index, pool in enumerate(cluster.pools):
             wanted_pool = wanted.get(pool.name, pool)
             subject = f"raycluster.ray.io/{cluster.name} pool {pool.name}"
@@ -25,7 +29,8 @@ def resize_pools(server: ApiServer, service: Service) -> Iterator[str]:
 
 
 def _resize(server: ApiServer, cluster: Cluster, *, namespace: str, index: int, minimum: int, maximum: int) -> None:
-    # Patch single fields: the autoscaler owns `replicas` and the pods to delete, and KubeRay keeps `replicas` between min and max.
+    # Patch only these two fields, because Ray's autoscaler writes the group's `replicas` and its list of pods to delete.
+    # KubeRay itself keeps `replicas` between the new minimum and maximum.
     group = f"/spec/workerGroupSpecs/{index}"
     name = cluster.pools[index].name
     patch = [

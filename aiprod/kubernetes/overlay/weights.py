@@ -1,4 +1,7 @@
-"""Sort a family's weights into those that pods download from the Hugging Face hub, and those that must be on a volume."""
+"""Find out where Kubernetes pods get a family's weights.
+
+Pods download the weights that the config names on the Hugging Face Hub. Weights with a local path must be on a volume.
+"""
 
 import json
 import math
@@ -20,12 +23,16 @@ def hub_names(args: Args) -> dict[str, str]:
 
 def local_paths(args: Args) -> dict[str, str]:
     """Return the args whose values name a local file or folder."""
-    tables = {"magnitudes": args["magnitudes"]} if args.get("magnitudes") else {}  # the file of MagCache tables is never on the hub
-    return {arg: source for arg, source in _sources(args).items() if not _is_on_hub(source)} | tables
+    # The arg `magnitudes` names the file with MagCache's tables for step skipping. That file is always local.
+    magcache_file = {"magnitudes": args["magnitudes"]} if args.get("magnitudes") else {}
+    return {arg: source for arg, source in _sources(args).items() if not _is_on_hub(source)} | magcache_file
 
 
 def catalogue_name(source: str) -> str | None:
-    """Return the short name of a model that `aiprod models` lists, given that name or its name on the hub. Otherwise return None."""
+    """Return a model's short name in the catalogue that `aiprod models` prints, or None if the model is not listed there.
+
+    `source` is either that short name or the model's ORG/NAME on the Hub. It may end with @REVISION.
+    """
     name = source.partition("@")[0]
     return name if name in CATALOGUE else short_name(name)
 
@@ -49,7 +56,11 @@ def pull_command(args: Args) -> list[str]:
 
 
 def _sources(args: Args) -> dict[str, str]:
-    """Return each arg that names weights, with `default` and a listed model's own weights filled in."""
+    """Return the args that name weights, each with its value.
+
+    The value `default` is replaced by its repository on the Hub. A model from the catalogue needs no arg `weights`;
+    its name is returned as that arg.
+    """
     given = [arg for arg in HUB_ARGS if args.get(arg) not in (None, RANDOM_WEIGHTS)]
     sources = {arg: or_default(args[arg], part=arg) for arg in given}
     if args["name"] in CATALOGUE and not args.get("weights") and not args.get("url"):

@@ -1,7 +1,7 @@
 """Split a long source video (a "film"), or a folder of them, into training clips. Several films are split in parallel.
 
-OUTPUT/.aiprod-split/ has a record for each film, named by a hash of its content. So a second command resumes, even after films
-were renamed or added.
+The folder OUTPUT/.aiprod-split/ has a record for each film, named after a hash of the film's content. So running the
+command again continues where it stopped, even if films were renamed or added meanwhile.
 """
 
 import glob
@@ -37,8 +37,8 @@ class Record(Strict):
     """Records the settings with which one film is split, and the result."""
 
     prefix: str  # the film's clips are PREFIX-0001.mp4 and so on, relative to the output folder
-    # Prefixes of this film's deleted clips that were made with other settings. Leftover captions may still name those
-    # clips, so these prefixes are never reused.
+    # The prefixes from earlier splits of this film with other settings, whose clips have been deleted. The captions of
+    # those clips may still exist. So these prefixes are never reused: a new clip would get an old caption.
     earlier: tuple[str, ...] = ()
     longest: float  # max duration of a clip, in seconds
     side: int  # max length of a clip's shorter side, in pixels
@@ -53,7 +53,7 @@ class SplitResult:
     clips: Sequence[Path] = ()
     outcome: SplitSummary | None = None
     error: InvalidMediaError | None = None
-    was_done: bool = False  # an earlier command made the clips
+    was_done: bool = False  # an earlier run of the command had made the clips already
 
 
 def list_source_videos(source: Path, output: Path) -> list[Path]:
@@ -66,9 +66,10 @@ def list_source_videos(source: Path, output: Path) -> list[Path]:
     output_folder = output.resolve()
     if output_folder == source.resolve():
         raise InvalidRequestError(f"the clips would lie among the films of {source}; name another folder with -o", field="output")
-    # Files below the output folder are clips, and are skipped, unless the source itself lies there.
+    # Files in the output folder are clips, so skip them. But if the source folder is inside the output folder, skip nothing.
     is_source_in_output = source.resolve().is_relative_to(output_folder)
     files = [file for file in list_files(source) if is_source_in_output or not file.resolve().is_relative_to(output_folder)]
+    # The films' paths without their endings. They identify the extra files that cameras write, such as NAME.THM beside NAME.MP4.
     stems = {file.with_suffix("") for file in files if file.suffix.lower() in FILM_ENDINGS}
     films = sorted(file for file in files if file.suffix.lower() in FILM_ENDINGS or _may_be_video(file, stems))
     if not films:

@@ -1,4 +1,7 @@
-"""Caption clips with a vision-language model. It sees a few frames of each clip, and its text is saved as NAME.txt beside it."""
+"""Caption clips with a vision-language model.
+
+The model sees a few frames of each clip. The caption of NAME.mp4 is saved as NAME.txt in the same folder.
+"""
 
 import re
 from collections.abc import Callable, Sequence
@@ -27,12 +30,13 @@ from aiprod_components.models.text.tokenizer_files import check_vocabulary
 FRAMES_PER_CLIP = 8  # evenly spaced frames that the model sees of each clip
 FRAME_SIDE = 448  # longer side of those frames, in pixels
 MAX_TOKENS = 300  # max length of a caption
-MAX_SENTENCES = 5
-MAX_TRANSLATED_TOKENS = 1200  # other scripts take several times as many tokens as English
-# Image processor options that split an image into enlarged tiles. They are turned off: eight tiled frames would fill the context.
+MAX_SENTENCES = 5  # a longer caption is cut
+MAX_TRANSLATED_TOKENS = 1200  # max length of a translated caption; non-Latin scripts take several times as many tokens as English
+# Options of image processors that split an image into enlarged tiles.
+# They are turned off, because the tiles of a clip's frames would fill the model's context window.
 TILING_OPTIONS = ("do_image_splitting", "crop_to_patches", "split_image")
-# The default models. Both are under Apache-2.0. The first is made for sequences of frames and follows instructions, but takes
-# minutes for a clip on a CPU.
+# The default models, both under Apache-2.0. LARGE_MODEL is made for sequences of frames, and follows instructions.
+# It takes minutes per clip on a CPU, so SMALL_MODEL is the default unless a GPU has enough memory for LARGE_MODEL.
 LARGE_MODEL, SMALL_MODEL = "Qwen/Qwen3-VL-4B-Instruct", "HuggingFaceTB/SmolVLM-256M-Instruct"
 LARGE_WEIGHT_BYTES = 9e9  # size of LARGE_MODEL's weights in bfloat16
 INFERENCE_BYTES = 2e9  # bytes of GPU memory that inference needs beside the weights
@@ -45,12 +49,13 @@ INSTRUCTION = (
 # The instructions for a video, and for a single image.
 VIDEO_INSTRUCTION = f"These are frames of one video, in their order. {INSTRUCTION.format(happens='happens', medium='video')}"
 IMAGE_INSTRUCTION = INSTRUCTION.format(happens="is seen", medium="picture")
-# Parts of the pattern PREAMBLES: words for the clip itself, and verbs such as "shows".
+# Two parts of the regex PREAMBLES below: words for the clip itself, and verbs such as "shows".
 MEDIUM_WORDS = (
     r"(short |brief )?(video|clip|footage|film|scene|image|picture|frame|sequence)s?( clip| sequence| in (this|the) (image|video))?"
 )
 SHOW_VERBS = r"((showcase|show|depict|capture|feature|present|display|portray|illustrate)s?|(begin|open|start)s? with|is of|is about)\b"
-# Openings such as "This video shows". They are removed; otherwise every prompt would have to include them.
+# Openings such as "This video shows", which are removed from captions.
+# A model that is trained on captions with such openings would need them in every prompt.
 PREAMBLES = re.compile(
     "|".join(
         (

@@ -1,4 +1,8 @@
-"""Synthesize training clips for camera LoRAs: find the spans (pieces of clips) with a still camera, and move a crop over them."""
+"""Synthesize training clips for the LoRAs that move the camera, such as `dolly_in`.
+
+First find the spans (pieces of clips) in which the real camera stands still. Then simulate a camera move, by moving a
+crop over the frames of such a span.
+"""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
@@ -29,30 +33,34 @@ CROPS: Mapping[str, tuple[Box, Box]] = {
     "static": (WHOLE, WHOLE),
 }
 MAX_STILL_MOTION = 0.1  # a camera counts as still if it moves at most this fraction of the frame's side during a span
-MIN_STILL_FRACTION = 0.25  # at least this fraction of the spans is used: those with the least camera motion, even if not still
+# At least this fraction of the spans is used. If too few are still, the spans with the least camera motion are added.
+MIN_STILL_FRACTION = 0.25
 
 
 class CameraMotion(NamedTuple):
-    """Measures how far most of a frame's content moves to the `right`, `down` and `outwards`, as fractions of its sides."""
+    """Holds how far most of the image moves during a clip. The values are fractions of the frame's width or height."""
 
     right: float
     down: float
-    outwards: float
+    outwards: float  # away from the centre, as when the camera zooms in
 
     @property
     def distance(self) -> float:
+        """The largest of the three motions, whatever its direction."""
         return max(map(abs, self))
 
 
 def simulate_move(frames: Frames, move: str) -> Frames:
     """Simulate a camera move by sliding or zooming a crop over the frames. The result has half their resolution."""
     _, height, width, _ = frames.shape
+    # One crop per frame, in pixels, interpolated between the move's first and last crop.
     boxes = np.linspace(*CROPS[move], len(frames)) * (width, height, width, height)
 
     def cropped(frame: Tensor, box: Box) -> Image.Image:
         return Image.fromarray(frame.numpy()).resize((width // 2, height // 2), Image.Resampling.BICUBIC, box)
 
-    return torch.from_numpy(np.stack([np.asarray(cropped(frame, tuple(box))) for frame, box in zip(frames, boxes, strict=True)]))
+    cropped_frames = [np.asarray(cropped(frame, tuple(box))) for frame, box in zip(frames, boxes, strict=True)]
+    return torch.from_numpy(np.stack(cropped_frames))
 
 
 def camera_motion(flow: Float[Tensor, "T 2 H W"]) -> CameraMotion:

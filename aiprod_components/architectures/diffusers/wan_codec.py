@@ -18,10 +18,11 @@ from aiprod_components.local import NoProgress
 from aiprod_components.tensors import PromptEmbeds, TensorTree
 from aiprod_components.values import VideoShape
 
-# Names of the extra inputs of image-to-video models: the conditioning channels, and for Wan 2.1 the CLIP image embeddings.
+# Image-to-video models have extra inputs: the conditioning channels, and for Wan 2.1 the CLIP image embeddings.
+# These are their keys in the result of `encode_clip`.
 CONDITION_KEY = "condition"
 IMAGE_EMBEDS_KEY = "image_embeds"
-PATCH = 2  # latents along each side of a token
+PATCH = 2  # one token of the transformer covers PATCH x PATCH positions of a latent frame
 
 
 def as_tokens(latents: Float[Tensor, "B c T h w"]) -> Float[Tensor, "B C T H W"]:
@@ -44,7 +45,8 @@ class WanCodec:
     def encode_clip(self, pixels: UInt8[Tensor, "1 T H W 3"], video: VideoShape) -> dict[str, Tensor]:
         frames = rearrange(pixels.to(self._device), "b t h w c -> b c t h w") / 255 * 2 - 1
         encoded = {LATENTS_KEY: as_tokens(self._encode(frames))}
-        # An image-to-video model is conditioned on the clip's first frame, and some also on its last.
+        # An image-to-video model is conditioned on the clip's first frame. Some models are conditioned on the last frame too.
+        # The family's required request fields say which frames the model needs. This maps each field to its frame's index.
         frame_of_field = {"image": 0, "last_frame": -1}
         known_frames = [frame for field, frame in frame_of_field.items() if field in self._family.required_fields]
         if known_frames:

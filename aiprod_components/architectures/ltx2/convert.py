@@ -1,8 +1,8 @@
-"""Convert a single-file checkpoint of LTX-2 2.0 into a diffusers folder.
+"""Convert a single-file checkpoint of LTX-2, version 2.0, into a diffusers folder.
 
-Diffusers can translate the original weight names into its own, but only for 2.0, and not for every part. The other
-parts are copied from an existing diffusers folder (`base`). If the file holds such a part too, its weights must equal
-those in `base`.
+A model has several parts, such as the transformer and the VAE. Diffusers can translate the file's weight names into
+its own, but only for version 2.0, and only for some parts. The other parts are copied from an existing diffusers
+folder, which the parameter `base` names. If the file holds a copied part too, the part's weights must be equal in both.
 """
 
 import hashlib
@@ -34,9 +34,10 @@ TRANSLATED_PARTS = {
     "vae": ("AutoencoderKLLTX2Video", "vae."),
     "audio_vae": ("AutoencoderKLLTX2Audio", "audio_vae."),
 }
-# The parts that it cannot translate, each with a pattern for its keys in a single file. These are only compared with `base`.
+# The parts that diffusers cannot translate, each with a regex for its keys in a single file.
+# They are copied from the base folder, after a check that the file has the same weights.
 COMPARED_PARTS = {"connectors": re.compile(r"(video|audio)_embeddings_connector\."), "vocoder": re.compile(r"^vocoder\.")}
-# Other files of a folder, copied where they exist.
+# Further files that are copied from the base folder, if it has them.
 OTHER_FILES = ("model_index.json", "README.md", *LICENCE_FILES)
 
 # What to write into the scheduler's config for each variant: "dev" is the guided model, and "distilled" the few-step
@@ -48,15 +49,20 @@ SCHEDULER_CONFIGS: dict[str, dict[str, Any]] = {
 DIFFUSERS_SCRIPT = "scripts/convert_ltx2_to_diffusers.py of huggingface/diffusers"  # what errors suggest for later versions
 
 ReportProgress = Callable[[str, int, int], None]
-"""Called with the current part, the bytes done, and all bytes."""
+"""A progress callback. It gets the name of the current part, the bytes that are done, and the total bytes."""
 
 
 def convert_file(
     source: Path, folder: Path, *, base: Path | None, variant: str | None, version: str | None, watch: ReportProgress
 ) -> list[str]:
-    """Convert a file, and return the lines to show the user. If `version` is given, the file must match it. Raises as `convert` does."""
+    """Convert the checkpoint `source` into `folder`, and return the lines to show the user.
+
+    Without `variant`, the file's name decides the variant. If `version` is given, the file must be of that LTX-2 version.
+    Raises the same errors as `convert`.
+    """
     chosen_variant = variant or _variant_in(source.stem)
-    file_version = version_of_names(list(read_shapes(source)))
+    tensor_names = list(read_shapes(source))
+    file_version = version_of_names(tensor_names)
     if None not in (version, file_version) and version != file_version:
         raise InvalidRequestError(f"{source} is of LTX-2 {file_version}, not {version}; leave out --version", field="version")
     convert(source, folder, base=base, variant=chosen_variant, watch=watch)

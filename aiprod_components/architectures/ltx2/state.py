@@ -1,9 +1,14 @@
 """Define the state of an LTX-2 request between two sampler steps, and build its initial state.
 
-Video and audio are sampled together, in the fields `pictures` and `sound`, which are also their keys in sampler checkpoints.
-Noise is drawn exactly as in diffusers' pipelines, because tests compare the results bit for bit.
-Stage 1 from text or a first frame draws it on the latent grid (as `LTX2ImageToVideoPipeline`). Everything else draws it token by token,
-guides included (as `LTX2ConditionPipeline`). Stage 2 continues stage 1's random generator from `noise_state`.
+Video and audio are sampled together. The state has the video in its field `pictures`, and the audio in `sound`.
+Sampler checkpoints use these two names as keys.
+
+Noise is drawn exactly as in diffusers' pipelines, because tests compare the results bit for bit:
+
+- Stage 1 from text or from a first frame draws noise in the shape of the latent video, as `LTX2ImageToVideoPipeline` does.
+- Every other case draws noise in the shape of the token sequence, as `LTX2ConditionPipeline` does. That sequence
+  includes the guides, which are extra tokens with conditioning media.
+- Stage 2 continues with stage 1's random generator, whose state is stored in `noise_state`.
 """
 
 from collections.abc import Mapping
@@ -25,12 +30,14 @@ from aiprod_components.values import LatentGrid, VideoShape
 # The channels and mel bins of an audio latent.
 AUDIO_CHANNELS = 8
 AUDIO_BINS = 16
-PassInputs = tuple[int, Tensor, Tensor, Tensor]  # the inputs of a cached pass: its step, video tokens, audio tokens and noise level
+# The inputs of a forward pass whose results the block cache holds (`stages/block_cache.py`):
+# the number of the sampler step, the video tokens, the audio tokens and the noise level.
+PassInputs = tuple[int, Tensor, Tensor, Tensor]
 
 
 @dataclass(frozen=True)
 class PinnedTokens:
-    """The conditioning of tokens: each one's clean value, and how strongly it is pinned to it (1: completely)."""
+    """Pins tokens to given clean values, such as those of an input image. A `strength` of 1 fixes a token, and 0 leaves it free."""
 
     strength: Float[Tensor, "1 S 1"]
     clean: Float[Tensor, "1 S C"]
@@ -41,14 +48,14 @@ class PinnedTokens:
 
 @dataclass(frozen=True)
 class Stream:
-    """The tokens of video or audio, and what their sampler and guidance remember of the last step."""
+    """Holds the sampling state of either the video or the audio."""
 
-    x: Float[Tensor, "1 S C"]
-    memory: Memory | None = None
-    momentum: Float[Tensor, "1 S C"] | None = None
+    x: Float[Tensor, "1 S C"]  # the noisy tokens
+    memory: Memory | None = None  # what a multistep sampler remembers of the previous step
+    momentum: Float[Tensor, "1 S C"] | None = None  # the running sum of adaptive projected guidance (APG)
 
     def start_step(self, sampling: Sampling, done: int, *, pinned: PinnedTokens | None, generator: torch.Generator) -> Step:
-        """Start the request's sampler on the step after `done` finished ones."""
+        """Start the next sampler step. `done` is the number of steps that are finished."""
         sigma, next_sigma = (torch.tensor(level, device=self.x.device) for level in sampling.sigmas[done : done + 2])
         # A stochastic sampler adds fresh noise, which pinned tokens must not get in full. `free` is each token's
         # unpinned fraction.

@@ -1,7 +1,10 @@
-"""Run one forward pass through a modular model's transformer blocks, sharded among ranks or skipped by the block cache.
+"""Run a forward pass through the transformer blocks of a model that is served as a modular pipeline of diffusers.
 
-All ranks compute the few layers outside the blocks for all tokens. So every rank has a request's whole block cache
-(`stages/block_cache.py`), and the request can continue on other ranks.
+This file adds two speed-ups to the pass. Sequence parallelism gives each rank a shard of the tokens. The block cache
+(`stages/block_cache.py`) skips blocks, by reusing what they computed in an earlier pass.
+
+Only the blocks are sharded: every rank computes the few other layers for all tokens. So every rank has a request's
+complete block cache, and a preempted request can continue on other ranks.
 """
 
 from collections.abc import Iterator
@@ -22,20 +25,23 @@ from aiprod_components.stages.block_cache import BlockRunner
 class Speedups(Protocol):
     """A model's optional speed-ups: fused blocks, sparse attention and sequence parallelism.
 
-    The model's `transformer_blocks` must take positional arguments only, the first of which is the single token
-    tensor.
+    Each of the model's `transformer_blocks` must take positional arguments only. The first argument must be one tensor
+    with all tokens.
     """
 
     def fuse_blocks(self, transformer: Any) -> None:
-        """Replace a transformer's blocks with fused ones. Call this before it is placed on a device."""
+        """Replace a transformer's blocks with versions that use fused kernels. Call this before the transformer is on its device."""
         ...
 
     def attend_sparsely(self, transformer: Any, sparsity: float) -> None:
-        """Switch the blocks, fused or not, to sparse attention, using their gate layers."""
+        """Switch the blocks, fused or not, to sparse attention. The weights must have the extra gate layers that it needs."""
         ...
 
     def begin_pass(self, transformer: Any, values: Values, *, grid: tuple[int, ...]) -> None:
-        """Tell the blocks the token layout of the next pass, from the loop's values and the video's frames x height x width."""
+        """Tell the blocks how the tokens of the next pass are arranged.
+
+        `values` are the inputs of the pipeline's denoising loop, by name. `grid` is the latent video's frames, height and width.
+        """
         ...
 
     def shard_attention(self, block: Any, shards: Shards) -> None:
@@ -43,7 +49,7 @@ class Speedups(Protocol):
         ...
 
     def shard_arguments(self, shards: Shards, arguments: tuple[Any, ...]) -> tuple[Any, ...]:
-        """Return a block's arguments other than the tokens, with the per-token ones cut to this rank's shard."""
+        """Return `arguments`, a block's arguments after the tokens. Those with a value per token are cut to this rank's shard."""
         ...
 
 
@@ -54,8 +60,10 @@ class Passes:
         self._transformer = transformer
         self._speedups = speedups
         self._heads: int = transformer.config.num_attention_heads
-        self._shards: Shards | None = None
-        if not isinstance(transformer.transformer_blocks, RoutedBlocks):  # two served models may share a transformer
+        self._shards: Shards | None = None  # None without sequence parallelism
+        # `RoutedBlocks` lets this class take over the transformer's loop over its blocks.
+        # The blocks may be wrapped already, because two served models can share a transformer.
+        if not isinstance(transformer.transformer_blocks, RoutedBlocks):
             transformer.transformer_blocks = RoutedBlocks(transformer.transformer_blocks)
         self._blocks: RoutedBlocks = transformer.transformer_blocks
 

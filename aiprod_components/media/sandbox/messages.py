@@ -1,7 +1,13 @@
 """Send and receive the messages between the sandbox's parent and child processes.
 
-A message is the length of its header, the header as JSON, and a payload whose size both sides know. The parent never unpickles what a
-child sends, and never allocates more than it asked for.
+The sandbox is a child process without rights that decodes uploads. A message has three parts:
+
+1. the length of the header, in 4 bytes;
+2. the header, as JSON;
+3. a payload of raw bytes, such as pixels. The receiver knows its size from the header, or from what it has asked for.
+
+A malicious upload could take over the child. So the parent never unpickles what a child sends, and allocates memory
+only for as much data as it has asked for.
 """
 
 import json
@@ -21,7 +27,10 @@ def send(pipe: BufferedIOBase, header: Mapping[str, Any], payload: bytes | memor
 
 
 def receive(pipe: BufferedIOBase) -> dict[str, Any] | None:
-    """Return the next header, or None at the end of the pipe. Raises ValueError for anything else."""
+    """Return the next message's header, or None at the end of the pipe. The caller reads the payload.
+
+    Raises ValueError if the header is malformed or too long.
+    """
     if not (length := pipe.read(4)):
         return None
     size = int.from_bytes(length)

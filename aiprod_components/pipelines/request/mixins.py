@@ -1,8 +1,10 @@
 """Define the mixins from which a pipeline inherits groups of request fields, each with its checks.
 
-A field is declared here, or in the one pipeline that has it. The HTTP schemas and the playground's form are generated
-from the declaration; a field's `title` is its label in the form. A new field needs no change to gRPC, the Python client or
-the command line: they pass any field on by name, through `settings`, `more` and `--set`.
+A field is declared here, unless only one pipeline has it. The HTTP schemas and the playground's form are generated from
+the declaration. A field's `title` is its label in the form.
+
+A new field needs no change to the other interfaces, because each can pass any field by name: gRPC in the message field
+`settings`, the Python client in `VideoSettings.more`, and the command line with `--set`.
 """
 
 from collections.abc import Sequence
@@ -30,13 +32,13 @@ from aiprod_components.values import VideoShape
 if TYPE_CHECKING:  # so that planning does not load torch
     from aiprod_components.tensors import PromptEmbeds
 
-MAX_LORAS = 8
+MAX_LORAS = 8  # in one request
 MAX_DRAFTS = 8  # max value of `best_of`, the number of stage 1 results to choose from
 FRAME_RATE_TOLERANCE = 0.02  # relative tolerance for frame rates, so that 23.976 counts as 24
 TEMPORAL_UPSAMPLER = "temporal_upsampler"  # the network that doubles the frame rate
 
-CONTAINERS = ("mp4", "png", "webp", "jpeg")  # the values of `output_format`
-AUDIO_FORMAT_HINT = " (m4a and wav are made by pipeline text_to_audio)"  # added to the error for another `output_format`
+CONTAINERS = ("mp4", "png", "webp", "jpeg")  # the file formats that `output_format` may name
+AUDIO_FORMAT_HINT = " (m4a and wav are made by pipeline text_to_audio)"  # ends the error message for any other `output_format`
 
 
 class Sized(VideoRequest, frozen=True):
@@ -66,6 +68,7 @@ class Prompted(VideoRequest, frozen=True):
 
     def plan(self, family: Family) -> Plan:
         plan = super().plan(family)
+        # Where the family supports it, acceleration skips some forward passes (MagCache), and uses a tiny approximate decoder.
         return with_tiny_decoder(with_skips(plan, family), family) if self.is_accelerated else plan
 
     @property

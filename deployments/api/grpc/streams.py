@@ -1,8 +1,8 @@
 """Run the bidirectional streams of the RPCs CreateVideos and FollowVideos.
 
-Ray Serve's proxy reads a request only when the replica asks for it, so requests have back-pressure. Responses have
-none: the proxy buffers them until the client reads them. So each request says how many results its client has read, and
-the number of unread results is limited.
+Ray Serve's proxy reads a request only when the replica asks for it, so a client cannot send too fast. Responses have no
+such back-pressure: the proxy buffers them until the client reads them. To bound that buffer, each request states in
+`results_read` how many results the client has read. A stream with more than MAX_IN_FLIGHT unread results ends with an error.
 """
 
 import asyncio
@@ -20,7 +20,8 @@ from deployments.failures import Failure, failure_of
 from deployments.service.follower import MAX_IN_FLIGHT, FollowedJobs, count_results
 from deployments.service.problems import problem_of
 
-FIRST_PAUSE_SECONDS = 0.1  # seconds before a request that met a limit is tried again; each further pause is twice as long
+# If the server is too busy for a request, this is the pause before the first retry. Each further pause is twice as long.
+FIRST_PAUSE_SECONDS = 0.1
 # These errors end the whole stream, since its next request would fail in the same way.
 STREAM_ERRORS = (errors.UnauthenticatedError, errors.ForbiddenError, errors.UnavailableError)
 
@@ -36,12 +37,14 @@ async def create_each(
 ) -> AsyncGenerator[pb.CreateVideosResponse, None]:
     """Create a video for each request, and yield the results in the order of the requests.
 
-    A request that meets a temporary limit is retried until it passes. The client gets one `waiting` notice about that.
+    If the server is too busy for a request, the request is retried until it passes. Before the first retry, the client
+    gets a response with `waiting` set.
     """
     index = 0
     async for request in requests:
-        _check_window(results=index + 1, read=request.results_read, sent=index)  # limits the unread results
-        is_counted = False
+        # Check the limit on unread results. So far `index` results were sent, and this request will add one.
+        _check_window(results=index + 1, read=request.results_read, sent=index)
+        is_counted = False  # retries do not count towards the rate limit again
         for tries in count():
             try:
                 if not is_counted:
@@ -51,6 +54,7 @@ async def create_each(
             except STREAM_ERRORS:
                 raise
             except Exception as error:  # noqa: BLE001 any other error fails only this request, and the stream continues
+                # `OUTAGE` marks the errors that soon pass by themselves. An exhausted quota, for example, is not waited for.
                 if isinstance(error, errors.BusyError) and failure_of(error) is Failure.OUTAGE:
                     if not tries:
                         yield pb.CreateVideosResponse(index=index, waiting=refusal_of(problem_of(error)))

@@ -2,6 +2,8 @@
 
 The table `FIELDS` below has a rule for each field of those APIs that this API lacks. Other fields pass unchanged, so a
 misspelt field is refused later, under the name that was sent. docs/moving.md shows the table to users.
+
+In the comments, "our" fields are those of this API, and "their" fields are those of the other APIs.
 """
 
 from collections.abc import Callable, Container, Iterator, Mapping
@@ -18,16 +20,17 @@ from aiprod_components.pipelines import pipelines_of
 from deployments.service.parsing.body import Body, check_count, drop_blanks, parse_text, whole_numbers
 from deployments.service.parsing.uploads import MEDIA_NAMES
 
-# What vLLM-Omni and SGLang call the parts of a `lora`.
+# vLLM-Omni and SGLang send a LoRA as an object in the field `lora`. These are its possible keys for the name, path and scale.
 LORA_NAMES = ("name", "lora_name", "adapter")
 LORA_PATHS = ("path", "local_path", "lora_path", "lora_local_path")
 LORA_SCALES = ("scale", "lora_scale")
-LORA_KEYS = (*LORA_NAMES, *LORA_PATHS, *LORA_SCALES, "target", "int_id", "lora_int_id")
-# Their `target` for a LoRA of the high-noise or the low-noise transformer.
+LORA_KEYS = (*LORA_NAMES, *LORA_PATHS, *LORA_SCALES, "target", "int_id", "lora_int_id")  # all accepted keys; the ids are ignored
+# Some models have one transformer for high noise levels and one for low. A LoRA's key `target` chooses between them.
 LORA_TARGETS = {"high": "transformer", "low": "transformer_2"}
 # Our fields that can provide the image for image-to-video.
 IMAGE_FIELDS = ("input_reference", "first_frame_model", "last_frame", "keyframes", "reference_images")
-# For each of their values of `task_type`: our fields of which the body needs at least one, and our fields that it must not have.
+# Maps each value of their field `task_type` to two tuples of our fields.
+# The body needs at least one field of the first tuple, unless that is empty. It must have no field of the second tuple.
 TASKS: Mapping[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
     "T2V": ((), ("input_reference", "reference_video", "sound")),
     "I2V": (IMAGE_FIELDS, ()),
@@ -36,7 +39,7 @@ TASKS: Mapping[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
     "V2V": (("reference_video", "reference_videos"), ()),
     "T2I": ((), ("input_reference", "reference_video", "sound", "seconds")),
 }
-# Our field for each type in OpenRouter's list of references, other than images.
+# OpenRouter sends references as a list, in which each entry has a `type`. This maps the types other than images to our fields.
 REFERENCE_TYPES = {"video_url": "reference_video", "audio_url": "sound"}
 # Our fields that take one video or audio file, each with the field that takes a list of them.
 PLURAL_FIELDS = {"reference_video": "reference_videos", "sound": "reference_sounds"}
