@@ -36,7 +36,7 @@ class Request:
 
 
 class Connection:
-    """Sends requests to one server through an async or blocking backend. The other arguments are those of `Client`."""
+    """Sends requests to one server. `backend` does the I/O, either async or blocking. `Client` documents the other arguments."""
 
     def __init__(self, backend: type[Backend], base_url: str | None, *, api_key: str | None, timeout: float, retries: Retries) -> None:
         default_server = os.environ.get("AIPROD_SERVER") or DEFAULT_SERVER
@@ -50,7 +50,7 @@ class Connection:
 
         No wait lasts beyond `deadline`. `retries` overrides the connection's own.
         """
-        for failures in count(1):
+        for failures in count(1):  # the number of failed tries, including this try if it fails
             response = None
             try:
                 response = await self.try_once(request, deadline=deadline)

@@ -1,6 +1,8 @@
-"""Carry `create_many` and `follow` over HTTP: one POST creates each video, and one long poll waits for many.
+"""Send the HTTP requests of two client methods: `create_many`, which creates many videos, and `follow`, which waits for many.
 
-HTTP requests cannot stream both ways, as those of gRPC do. The classes here implement the `Exchange` protocol of `many.py`.
+Over gRPC, each method uses a two-way stream. HTTP has no such stream. So each video is created by its own POST, and a
+single long poll waits for many videos. The classes here implement the `Exchange` protocol of `many.py`, which explains
+the arguments `pending` and `wait`.
 """
 
 import time
@@ -17,12 +19,14 @@ from aiprod_client.responses import read_record, read_video, video_of
 from aiprod_client.retries import MAX_RETRY_AFTER_SECONDS, pause_for
 from aiprod_client.video import VideoJob
 
-BUSY_SECONDS = 1.0  # the pause after a 429 once the client's retries are used up, unless `retry-after` asks for more
-# The statuses that fail only their own request, so that the other requests go on.
-# 500 is included; otherwise one bad request would stop every later run at the same point.
+# When the connection has used up its retries on a 429, the request is sent again after this pause. A longer
+# `retry-after` takes precedence.
+BUSY_SECONDS = 1.0
+# The statuses that fail only their own request, so that the other requests go on. 500 is included, because one request
+# may always cause it. Otherwise the user's script would stop at that request each time that it is run again.
 REQUEST_ERROR_STATUSES = (400, 404, 409, 413, 415, 422, 429, 500)
 
-Results = list[tuple[str, VideoJob | None, AiprodClientError | None]]  # each request's key, video and error
+Results = list[tuple[str, VideoJob | None, AiprodClientError | None]]  # for each request: its key in `pending`, its video and its error
 
 
 class _Exchange:
@@ -46,7 +50,8 @@ class _Exchange:
                     self.responded_at = time.monotonic()
                 if error.status != 429 or error.code == "quota_exceeded":
                     raise
-                await self._connection.backend.sleep(pause_for(error, BUSY_SECONDS, left=MAX_RETRY_AFTER_SECONDS))
+                pause_seconds = pause_for(error, BUSY_SECONDS, left=MAX_RETRY_AFTER_SECONDS)  # `left` caps the server's `retry-after`
+                await self._connection.backend.sleep(pause_seconds)
             else:
                 self.responded_at = time.monotonic()
                 return response

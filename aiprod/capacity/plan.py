@@ -1,4 +1,4 @@
-"""Find the fewest replicas that meet a latency goal (SLO), and what breaks first as traffic grows.
+"""Find the fewest replicas that meet a latency goal (SLO). Also find the stage that becomes the bottleneck as traffic grows.
 
 The search simulates the traffic, and adds replicas to the stage where late videos waited longest, until the SLO
 holds. Then it removes every replica that is not needed.
@@ -20,12 +20,16 @@ from aiprod.capacity.slo import Slo
 from aiprod.capacity.traffic import Columns
 from aiprod_components.errors import InvalidRequestError, with_hint
 
-SEARCH_ARRIVALS = 30_000  # the search simulates only this many arrivals; its result is checked with all of them
+# For speed, the search simulates only the busiest stretch of this many requests. Its result is checked with all requests.
+SEARCH_ARRIVALS = 30_000
 TRAFFIC_FACTORS = (1.05, 1.1, 1.25, 1.5, 2.0, 3.0, 4.0, 8.0, 16.0)  # multiples of the traffic that are tried until the SLO breaks
-BISECTION_RATIO = 1.01  # the factor at which the SLO breaks is refined by bisection, until its bounds are within this ratio
+# Bisection then narrows down the multiple at which the SLO breaks, until the ratio of its two bounds is at most this value.
+BISECTION_RATIO = 1.01
 MAX_UTILIZATION = 1 + 1e-9  # a stage is overloaded above this utilization: 100%, plus a tolerance for rounding
 UNLIMITED_REPLICAS = 2**31  # a replica count that stands for no limit
-SLOTS_BOTTLENECK = "the dispatcher's slots"  # names the bottleneck when jobs wait for a slot, not for a stage
+# Dispatchers run a limited number of jobs at once, and each running job takes a "slot". This text names the bottleneck
+# when jobs wait longer for a slot than for any stage.
+SLOTS_BOTTLENECK = "the dispatcher's slots"
 
 
 @dataclass(frozen=True)
@@ -55,8 +59,8 @@ class BreakingPoint:
 class MonolithPlan:
     """Holds the plan for monoliths, which is compared with the plan for separate stages."""
 
-    kind: Monolith  # their GPU and its price
-    memory_gb: float  # of the weights of all stages
+    kind: Monolith  # the GPU on which a monolith runs, and its price
+    memory_gb: float  # the size of all stages' weights together
     replicas: int = 0
     verdict: Verdict | None = None
     cannot: str | None = None  # the reason, if monoliths are impossible

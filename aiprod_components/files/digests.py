@@ -1,7 +1,8 @@
 """Compute the SHA-256 of files, and cache it on disk for as long as a file is unchanged.
 
 A file counts as unchanged while its size, mtime and ctime are the same. Programs can restore the mtime, but not the
-ctime. Each large file has a lock, so processes that start together divide the hashing among them.
+ctime. A process locks a large file while it hashes that file. Processes that start together thus hash different files,
+and read each other's digests from the cache.
 """
 
 import hashlib
@@ -31,18 +32,22 @@ LARGE_FILE_BYTES = 16 << 20  # bytes; smaller model files are hashed in each pro
 LOGGED_FILE_BYTES = 10e9  # bytes; hashing a file at least this large is logged
 READ_BYTES = 1 << 20  # bytes per read
 HASH_THREADS = 8  # threads that hash files in parallel
-# The name of the file of digests that `aiprod pull FOLDER` writes beside large files, for all machines that mount
-# them.
+# `aiprod pull FOLDER` writes a file of this name beside large files. It lists their digests, so that other machines
+# that mount the folder need not hash them.
 DIGESTS_FILE_NAME = ".aiprod-digests"
 SHA256 = re.compile(r"[0-9a-f]{64}")
-DOWNLOAD_SECONDS = 1.0  # max delay between a download's last write and its metadata file, for that digest to be trusted
-TICK_SECONDS = 0.02  # resolution of a file system's timestamps
+# `hf download` records each file's digest in a metadata file. That digest is trusted only if the metadata was written
+# at most this long after the file's last change.
+DOWNLOAD_SECONDS = 1.0
+# The resolution of a file system's timestamps. Hashing waits until a file's last change is this old, because a second
+# write within the same tick would not change the timestamps.
+TICK_SECONDS = 0.02
 SLOW_TICK_SECONDS = 2.0  # the same, for file systems that store whole seconds
 
 # True while requests are only planned, not run. Large files are then identified by path and `Stamp`, and are not
 # read.
 _is_planning = ContextVar("is_planning", default=False)
-_progress = Counter[str]()  # its entry "bytes" grows while files are hashed
+_progress = Counter[str]()  # its entry "bytes" grows while files are hashed, which shows that a starting server makes progress
 
 
 class Stamp(NamedTuple):
@@ -63,10 +68,10 @@ class DownloadMetadata(NamedTuple):
     """The metadata that `hf download --local-dir ROOT` recorded for the file at `path`."""
 
     root: Path
-    path: str
-    commit: str
+    path: str  # relative to `root`
+    commit: str  # of the repository on the hub
     digest: str
-    time: float
+    time: float  # when the metadata was written, in seconds since the epoch
 
 
 class Digests:

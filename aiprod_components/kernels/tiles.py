@@ -1,8 +1,10 @@
 """Reorder tokens into the tiles of Video Sparse Attention (VSA) for `block_attention`, and restore the order of its result.
 
-A tile is a small box of neighbouring video tokens, and is one block of the block-sparse attention. It has `KEY_BLOCK`
-slots; a tile at the video's edge may leave some empty. VSA adds two results: the "exact" attention between tokens,
-and the "coarse" attention between the tiles' means. Each kernel here passes over the tokens once.
+A tile is a small box of neighbouring video tokens, and is one block of the block-sparse attention. Every tile has
+`KEY_BLOCK` places for tokens, called "slots". A tile at the video's edge has fewer tokens, so some of its slots are empty.
+
+VSA adds two results: the "exact" attention between tokens, and the "coarse" attention between the tiles' means.
+Each kernel here passes over the tokens once.
 """
 
 from typing import Any
@@ -14,14 +16,15 @@ from torch import Tensor
 from aiprod_components.kernels.block_attention import HEAD_WIDTH, KEY_BLOCK, Heads
 from aiprod_components.kernels.fused import DrawRandom, fused
 
-Tiled = Float[Tensor, "B P H D"]  # tokens in tile order, with `KEY_BLOCK` slots for each tile
+Tiled = Float[Tensor, "B P H D"]  # tokens in tile order: batch x slots of all tiles x heads x head width
 TileMeans = Float[Tensor, "B H M D"]  # batch x heads x tiles x head width
 
 TRIAL_SIZES = (KEY_BLOCK, 4, 9)  # tokens in each tile of the trial inputs
 
 
-# The `_*_trial` functions build the arguments on which the Triton kernels are checked (see `fused.py`). They have 3
-# heads, and shuffle the tokens by taking every fifth index. As in `block_attention`, `tokens` sets the batch size.
+# The `_*_trial` functions build the arguments on which the Triton kernels are checked (see `fused.py`). The arguments
+# have 3 heads, and the tokens are shuffled by taking every fifth index. `tokens` sets the batch size, because a check
+# compares samples along that dimension, and only batch rows are independent of each other.
 def _gathering_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
     x = noise(tokens, sum(TRIAL_SIZES), 3, HEAD_WIDTH)
     members = 5 * torch.arange(KEY_BLOCK * len(TRIAL_SIZES), device=x.device) % x.shape[1]
@@ -31,6 +34,7 @@ def _gathering_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
 def _add_coarse_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
     exact = noise(tokens, KEY_BLOCK * len(TRIAL_SIZES), 3, HEAD_WIDTH)
     slots = 5 * torch.arange(sum(TRIAL_SIZES), device=exact.device) % exact.shape[1]
+    # The two random tensors are `coarse` and `gate`.
     return exact, noise(tokens, 3, len(TRIAL_SIZES), HEAD_WIDTH), noise(tokens, len(slots), 3, HEAD_WIDTH), slots
 
 
@@ -38,7 +42,8 @@ def _add_coarse_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
 def gather_tiles(x: Heads, members: Int[Tensor, " P"], sizes: Int[Tensor, " M"]) -> tuple[Tiled, TileMeans]:
     """Return the tokens in tile order, and each tile's mean in FP32.
 
-    `members` gives the token index for each slot. Only the first `sizes` slots of a tile are used; the others get zeros.
+    `members` gives the token index for each slot. `sizes` gives each tile's number of tokens. These tokens fill the
+    tile's first slots, and its other slots get zeros.
     """
     is_empty = torch.arange(KEY_BLOCK, device=x.device) >= sizes[:, None]
     tiles = x.index_select(1, members).unflatten(1, (-1, KEY_BLOCK)).masked_fill_(is_empty[:, :, None, None], 0)
@@ -47,5 +52,8 @@ def gather_tiles(x: Heads, members: Int[Tensor, " P"], sizes: Int[Tensor, " M"])
 
 @fused("triton_tiles", _add_coarse_trial)
 def add_coarse(exact: Tiled, coarse: TileMeans, gate: Heads, slots: Int[Tensor, " N"]) -> Heads:
-    """Return, in token order, the `exact` result in each token's slot plus its tile's `coarse` result times its gate."""
+    """Return `exact + gate * coarse` for each token, in the tokens' original order.
+
+    `slots` gives each token's slot. A token takes `exact` from that slot, and `coarse` from the tile that contains the slot.
+    """
     return exact.index_select(1, slots).addcmul_(coarse.transpose(1, 2).index_select(1, slots // KEY_BLOCK), gate)

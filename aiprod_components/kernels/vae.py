@@ -1,7 +1,7 @@
 """Fuse the operations between the convolutions of Wan's VAE, on frames in channels-last layout.
 
-Both functions also add the bias of the preceding convolution, which would cost cuDNN another pass over the frames. The `_*_trial` functions
-build the inputs on which the Triton kernels are checked (see `fused.py`).
+Both kernels also add the bias of the preceding convolution. If cuDNN added that bias, it would need another pass over
+the frames.
 """
 
 import math
@@ -14,14 +14,18 @@ from torch import Tensor
 from aiprod_components.kernels.fused import DrawRandom, fused
 
 MIN_NORM = 1e-12  # lower bound of the norm, as in `F.normalize`
-TRIAL_WIDTH = 96  # channels of the trial inputs, which have 4 new and 2 past frames of `tokens` x 3 pixels
+TRIAL_WIDTH = 96  # channels of the trial inputs
 
 
+# The `_*_trial` functions build the arguments on which the Triton kernels are checked against the PyTorch code below
+# (see `fused.py`). `noise(*shape)` returns a random tensor. The frames are `tokens` pixels high and 3 pixels wide.
 def _activation_trial(noise: DrawRandom, tokens: int) -> tuple[Tensor, ...]:
+    """Return `x` (4 frames), `bias`, `gamma` and `past` (2 frames) for `activate_frames`."""
     return noise(4, tokens, 3, TRIAL_WIDTH), noise(TRIAL_WIDTH), noise(TRIAL_WIDTH), noise(2, tokens, 3, TRIAL_WIDTH)
 
 
 def _shortcut_trial(noise: DrawRandom, tokens: int) -> tuple[Tensor, ...]:
+    """Return `x`, `bias` and `shortcut` for `add_shortcut`."""
     return noise(4, tokens, 3, TRIAL_WIDTH), noise(TRIAL_WIDTH), noise(4, tokens, 3, TRIAL_WIDTH)
 
 
@@ -37,10 +41,11 @@ def activate_frames(
     joined = x.new_empty(len(past) + len(x), *x.shape[1:])
     joined[: len(past)] = past
     new = joined[len(past) :]
-    wide = torch.add(x, bias.float(), out=new if x.dtype == torch.float32 else None)
-    wide *= math.sqrt(x.shape[-1]) / torch.linalg.vector_norm(wide, dim=-1, keepdim=True).clamp_(min=MIN_NORM)
-    wide *= gamma
-    new.copy_(F.silu(wide, inplace=True))
+    # Compute in FP32. If `x` is FP32 already, work directly in the result, which saves a temporary tensor.
+    x_fp32 = torch.add(x, bias.float(), out=new if x.dtype == torch.float32 else None)
+    x_fp32 *= math.sqrt(x.shape[-1]) / torch.linalg.vector_norm(x_fp32, dim=-1, keepdim=True).clamp_(min=MIN_NORM)
+    x_fp32 *= gamma
+    new.copy_(F.silu(x_fp32, inplace=True))
     return joined, joined[len(x) :].clone()
 
 

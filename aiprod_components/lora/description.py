@@ -1,7 +1,7 @@
 """Describe a LoRA file: what it changes, what it is for, and whether it fits its model family.
 
-Only the file's header is read, and an optional NAME.json beside it, which overrides the header and can set request
-defaults.
+The LoRA's tensors are not read, only the file's header. An optional file NAME.json may lie beside NAME.safetensors.
+That "sidecar" overrides fields of the header, and can set defaults for requests.
 """
 
 import hashlib
@@ -28,17 +28,22 @@ from aiprod_components.lora.names import find_halves, stage_1_kind, steps_in_nam
 from aiprod_components.media.controls import CONTROL_NAMES
 
 DISTILLED = "distilled"  # name of the LoRA for few-step sampling
-REFERENCE_FACTOR = "reference_downscale_factor"  # the header field in which LTX-2's in-context LoRAs state `downscale`
+REFERENCE_FACTOR = "reference_downscale_factor"  # the name of the header field `downscale` in LTX-2's in-context LoRAs
 COMPONENTS = ("denoiser", "refiner")  # the stages whose networks take LoRAs
 
-# The header fields that the NAME.json beside a LoRA may override.
+# The header fields that the sidecar may override:
+# - component: the stage that the LoRA is for, or "both".
+# - refines: whether stage 2 applies the LoRA too.
+# - control, downscale: see `LoraFile`.
+# - camera: the camera move that the LoRA makes.
+# - transformer: one of NOISE_RANGES.
 SIDECAR_FIELDS = ("component", "refines", "control", "downscale", "camera", "transformer")
 BOTH = "both"
 NOISE_RANGES = ("high", "low", BOTH)  # which transformer a LoRA is for, in models with one for high noise and one for low noise
-BOOLEAN_WORDS = {"yes": True, "true": True, "no": False, "false": False}  # values of `refines`, which says if stage 2 applies the LoRA
+BOOLEAN_WORDS = {"yes": True, "true": True, "no": False, "false": False}  # the accepted values of `refines`
 DIGEST_DIGITS = 12  # hex digits of a LoRA's digest
 
-SAMPLERS = tuple(dict.fromkeys((*NATIVE_SAMPLERS, *EVALUATIONS_PER_STEP)))
+SAMPLERS = tuple(dict.fromkeys((*NATIVE_SAMPLERS, *EVALUATIONS_PER_STEP)))  # the samplers that a sidecar may name, without duplicates
 MOTION_TRACK = "motion-track"  # in the file name of LTX-2's in-context LoRA that follows point tracks
 LIST_SEPARATOR = "+"  # separates several controls, or several required LoRAs, in one field
 
@@ -69,7 +74,9 @@ class LoraFile:
     control: str | None
     downscale: int
     fault: str | None  # why the LoRA cannot be used, or None
-    taken_for: str | None = None  # "distilled" or "in-context" if only its file name says so, which keeps it out of stage 2
+    # "distilled" or "in-context" if the file's name suggests that kind of LoRA, and no field says which stages it is for.
+    # Stage 2 does not apply such a LoRA.
+    taken_for: str | None = None
     camera: str | None = None  # the camera move that it makes
     phrases: tuple[str, ...] = ()  # prompt phrases that ask for that move
     needs: tuple[str, ...] = ()  # the LoRAs that it was trained together with

@@ -1,4 +1,4 @@
-"""Erase some end users' lines from a tenant's batches, and leave all other lines as they are.
+"""Erase the data of certain end users (a tenant's own customers) from the tenant's batches. All other lines stay as they are.
 
 A batch has an input file with one request per line, and output and error files with one result per line.
 An erased request is overwritten by a placeholder of the same length, so the byte offsets of a running batch stay valid.
@@ -50,18 +50,23 @@ class LineEraser:
         self._traces = TenantRecords(storage.database, tenant)  # database queries for the tenant's data; unrelated to tracing
 
     def find(self, users: Collection[str], job_ids: Collection[str]) -> FoundLines:
-        """Find the requests of these end users, the results of those requests, and the results of the jobs `job_ids`."""
+        """Find the requests of these end users, and the results of those requests.
+
+        Also find the results of the jobs `job_ids`, which are erased too.
+        """
         found = FoundLines()
         files = self._traces.read_files()
-        erased = {file.id: self._find_requests(file.id, users, found) for file in files if file.purpose == INPUT}
-        numbers_of: LineNumbers = {}  # line numbers, by result file
+        # The line numbers of these users' requests, by input file. `_find_requests` also adds them to `found`.
+        lines_by_input_file = {file.id: self._find_requests(file.id, users, found) for file in files if file.purpose == INPUT}
+        # The same numbers, by the batch's output file and error file. Each result names the line number of its request.
+        lines_by_result_file: LineNumbers = {}
         for batch in self._traces.read_batches():
-            numbers = erased.get(batch.input_file, set())
-            numbers_of |= dict.fromkeys(filter(None, (batch.output_file, batch.error_file)), numbers)
+            numbers = lines_by_input_file.get(batch.input_file, set())
+            lines_by_result_file |= dict.fromkeys(filter(None, (batch.output_file, batch.error_file)), numbers)
             if rows := self._find_rows(batch, numbers, job_ids):
                 found.rows[batch.id] = rows
         for file in files:
-            if file.purpose == OUTPUT and (results := self._find_results(file.id, numbers_of.get(file.id, ()), job_ids)):
+            if file.purpose == OUTPUT and (results := self._find_results(file.id, lines_by_result_file.get(file.id, ()), job_ids)):
                 found.results[file.id] = results
         return found
 

@@ -1,9 +1,13 @@
 """Claim queued jobs for a dispatcher: read the front of the queue, let `scheduling/queue.py` choose tenants, and claim their jobs.
 
-Tenants take turns by start-time fair queueing, whose state is in the table `accounts`. An account is one tenant's row
-for one job class (interactive or batch). Its finish tag grows by cost / weight with each job that is claimed, which is
-called charging the tenant, and the tenant with the lowest tag goes next. The virtual time is the tag at which an idle
-tenant resumes. It has no row of its own: it is the highest value that any account of the job class has recorded.
+Tenants take turns by start-time fair queueing. Its state is in the table `accounts`, which has one row (an "account")
+for each tenant and job class (interactive or batch). An account has two numbers:
+
+- The finish tag measures how much service the tenant has had. Each claimed job adds its cost, divided by the tenant's
+  weight. This is called "charging" the tenant. The tenant with the lowest tag goes next.
+- The virtual time says how far the whole queue had advanced when the account was last written. The queue's current
+  virtual time is the highest of these values in the job class. A tenant that was idle resumes with that value as its
+  tag, so it cannot save up service.
 
 Reading the queue takes no lock. Each tenant's claims are one transaction, which locks only that tenant's account and jobs.
 So dispatchers that read at the same moment may choose the same tenant. Each then claims that tenant's next jobs and
@@ -62,7 +66,7 @@ from deployments.scheduling.job_priority import JobClass
 from deployments.scheduling.queue import Account, Candidate, ClassQueue, Slots, TenantTurn
 
 AT_ONCE = 16  # max jobs that a dispatcher claims per poll
-# To estimate queue positions, a long queue is not read whole.
+# Clients are shown their jobs' positions in the queue. In a long queue, these positions are estimated from a sample.
 FRONT_JOBS = 1000  # this many jobs at the front are all read
 SAMPLE_STRIDE = 100  # behind them, one in this many jobs of each tenant is read
 
@@ -71,16 +75,16 @@ WEIGHT = func.coalesce(tenants.c.weight, 1.0)
 FINISH_TAG = func.coalesce(accounts.c.finish_tag, 0.0)
 # What a claim charges: the job's cost at its first attempt only, so that no tenant pays for a crashed worker.
 COST_TO_CHARGE = case((jobs.c.attempt == 0, jobs.c.cost), else_=0.0)
-# The order in which a tenant's jobs are claimed. It must match `Candidate` and the indexes of queued jobs.
-# `rank` is a job's creation time, less a head start for its priority.
+# The order in which a tenant's jobs are claimed. It must match the sort order of the scheduler's tuple `Candidate`, and
+# the database's indexes of queued jobs. `rank` is a job's creation time, minus a head start in seconds for its priority.
 ORDER: dict[JobClass, tuple[Column[Any], ...]] = {
     JobClass.INTERACTIVE: (jobs.c.rank, jobs.c.id),
     JobClass.BATCH: (jobs.c.deadline, jobs.c.rank, jobs.c.id),
 }
 
 _of_class = accounts.c.job_class == bindparam("of_class")
-_start = bindparam("start", type_=Double[float]())
-_charge = bindparam("charge", type_=Double)
+_start = bindparam("start", type_=Double[float]())  # the tag at which the tenant's turn starts
+_charge = bindparam("charge", type_=Double)  # the cost of the claimed jobs, divided by the tenant's weight
 # Charge an account: its finish tag becomes max(finish tag, start) + charge, and its virtual time never decreases.
 CHARGE = Upsert(
     accounts,
@@ -90,7 +94,8 @@ CHARGE = Upsert(
     },
     finish_tag=_start + _charge,
 )
-# When the queue runs empty, raise the virtual time to the highest finish tag (`tag`), so that all tenants start equal again.
+# When the queue runs empty, raise the virtual time to the highest finish tag, so that all tenants start equal again.
+# The caller passes that finish tag as `tag`. Updating one account is enough, so `_last` selects an account with that tag.
 _last = select(accounts.c.tenant).where(_of_class, accounts.c.finish_tag == bindparam("tag")).limit(ONE)
 END_BUSY_PERIOD = (
     update(accounts)

@@ -1,4 +1,8 @@
-"""Implement the operations on files and batches, for HTTP and gRPC. They only store records: `deployments/batches` runs the batches."""
+"""Implement the API's operations on batches and their files, for HTTP and gRPC.
+
+A batch is a set of requests that a client uploads as one file, as in OpenAI's Batch API. This module only stores files
+and batches. The code in `deployments/batches` runs the batches.
+"""
 
 import io
 from collections import Counter
@@ -48,21 +52,25 @@ Fields = TypeVar("Fields", bound=BaseModel)
 
 
 class BatchService:
-    """Creates, lists and deletes files and batches. Raises only AiprodErrors. `wake` tells a dispatcher that there is work."""
+    """Creates, lists and deletes files and batches. Raises only AiprodErrors.
+
+    `wake` tells a dispatcher that there is work. `budget` limits the bytes of uploads that this process holds in memory.
+    """
 
     def __init__(self, storage: Storage, wake: Callable[[], Awaitable[None]], budget: UploadBudget) -> None:
         self._budget = budget
         self._storage = storage
         self._wake = wake
-        # Not the artifact store's threads: copying 200 MB takes seconds, and would hold up downloads.
+        # Uploads are stored in separate threads. Copying 200 MB takes seconds, and in the artifact store's own threads
+        # it would hold up downloads.
         self._threads = BodyThreads()
-        self._uploads = Counter[str]()
+        self._uploads = Counter[str]()  # the number of uploads in progress, by tenant
 
     @contextmanager
     def reserve_upload(self, caller: Caller) -> Iterator[ChargeBytes]:
-        """Reserve one of the tenant's concurrent uploads for the block, and yield a function that charges the upload budget.
+        """Count an upload as in progress while the `with` block runs. Raises RateLimitedError if the tenant has too many.
 
-        Raises RateLimitedError if the tenant has too many uploads.
+        Yields a function with which the caller counts the upload's bytes against the memory budget.
         """
         if self._uploads[caller.tenant] >= MAX_UPLOADS:
             raise RateLimitedError(f"{MAX_UPLOADS} of your files are being uploaded; try again when one is stored")
@@ -74,7 +82,9 @@ class BatchService:
             self._uploads[caller.tenant] -= 1
 
     async def create_file(self, content: IO[bytes], fields: Mapping[str, Any], *, filename: str, caller: Caller) -> File:
+        # Validate the form's other fields. The form requires `file`, so None stands in for the content.
         form = _validate(FileForm, {**fields, "file": None})
+        # `media=True` limits how many of the threads one tenant can occupy.
         async with self._threads.reserve(caller.tenant, media=True) as run:
             return await run(self._create_file, content, form, filename[:MAX_FILENAME_LENGTH], caller.tenant)
 

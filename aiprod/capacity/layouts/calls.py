@@ -20,10 +20,10 @@ ENCODING_CORES = 2  # CPU cores assumed to encode one video file
 
 
 def queued_seconds(family: Family, stage: str, needs: StageNeeds, gpu: GPUKind) -> float:
-    """Return a stage's seconds per request under a full queue.
+    """Return a stage's seconds per request when its queue is always full. `needs` is the stage's work in the rehearsal.
 
-    That is the longer of the GPU's time and the CPU's time to launch the kernels. The requests in a sampler's batch
-    share their launches.
+    The result is the GPU's time, or the CPU's time to launch the kernels if that is longer. A sampling stage launches
+    each kernel once for a whole batch, so its launch time is divided by the batch size.
     """
     batch_size = USUAL_BATCH if stage in SAMPLING_STAGES and family.architecture.stages[stage].can_batch else 1
     return max(needs.gpu_seconds(gpu), needs.launch_seconds(gpu) / batch_size)
@@ -35,12 +35,13 @@ def calls_of(family: Family, rehearsal: Rehearsal, gpus: Sequence[GPUKind], shar
     `sharing` says how the family divides a sampler step among ranks.
     """
     plan = rehearsal.plan
-    # The rank counts above 1 that a call can get: each possible group size, and the sizes of its subgroups.
+    # The numbers of ranks, above 1, on which a call may run. A replica has one of `sharing.sizes` ranks, and may give
+    # the call all of them or only a subgroup.
     sizes = sorted({size for count in sharing.sizes for size in subgroup_sizes(count)} - {1})
     calls: list[CallCost] = []
     for task, step in zip(graph_of(plan).tasks, plan.steps, strict=True):
         needs = rehearsal.steps[step.name]
-        on_ranks: dict[str, dict[int, float]] = {}
+        on_ranks: dict[str, dict[int, float]] = {}  # the call's relative time, by kind of GPU and by number of ranks
         # Samplers can run on several ranks, and so can the VAE decoder of a family that supports it.
         takes_ranks = task.stage in SAMPLING_STAGES or (type(step.call) is DecodeVideo and family.sharing_error(task.stage) is None)
         gpus_to_time = gpus if sizes and takes_ranks else ()
@@ -49,12 +50,12 @@ def calls_of(family: Family, rehearsal: Rehearsal, gpus: Sequence[GPUKind], shar
                 seconds = {size: decoding_seconds(step.call.video, needs, gpu, ranks=size) for size in sizes}
             else:
                 seconds = {size: sharing.seconds(step.call, plan.work_of(step), needs, gpu, ranks=size) for size in sizes}
-            # Store each time as a fraction of the time on one GPU.
+            # Store each time as a fraction of the time on one GPU. If the time on one GPU is 0, the fraction is 1.
             on_ranks[gpu.timing_key] = {size: each / (needs.seconds(gpu) or each) for size, each in seconds.items()}
         cost = CallCost(
             stage=task.stage,
             inputs=task.inputs,
-            steps=sampling_of(step.call)[0],
+            steps=sampling_of(step.call)[0],  # the number of sampler steps
             units=task.units,
             input_bytes=task.input_bytes,
             seconds={gpu.timing_key: needs.seconds(gpu) for gpu in gpus},

@@ -22,12 +22,13 @@ from aiprod_components.kernels.tokens import Angles, Norm
 
 AnyKernel = fused.Kernel[..., Any]
 Arguments = tuple[Any, ...]
-# A case is a function that builds a kernel's arguments, with the token count to build them for.
-# That count must differ from all other dimensions of the arguments.
+# A case is a pair: a function that builds a kernel's arguments, and the number of tokens to build them for.
+# No other dimension of the arguments may have that size, because `take_samples` finds the token dimension by its size.
 Case = tuple[Trial, int]
 
 NO_FLOAT8_REASON = "this device does not multiply float8 by rows, as an H100 does"  # the reason for skipping an FP8 check
-# The number of tokens that are compared. It must divide every token count, and the token groups that share a scale.
+# The number of tokens that are compared. It must divide every case's token count. Some kernels split the tokens into
+# equally long groups, each with its own scale, so it must also be a multiple of the number of those groups.
 COMPARED_TOKENS = 16
 OVERFLOW_ELEMENTS = 1.1 * 2**31  # elements in a kernel's first argument, so that 32-bit offsets overflow
 MEMORY_HEADROOM = 1.2  # free bytes needed per byte of arguments and results
@@ -42,11 +43,11 @@ FEED_FORWARD_WIDTHS = {"Wan 5B": 14_336, "Wan 14B": 13_824, "LTX-2": 16_384}  # 
 # The sizes of MiniMax-H3.
 H3_TOKENS = 37_760
 H3_WIDTH = 5376
-H3_GROUPS = 9  # groups of tokens, each with its own gate, shift and scale
+H3_GROUPS = 9  # groups of tokens; the tokens of a group share their modulation (gate, shift and scale)
 H3_HEADS = 56
 H3_ANGLES = 48  # rotary angles per token
 H3_FEED_FORWARD = 14_336
-# Height, width and channels in Wan's VAE decoders. A frame's pixel rows count as its tokens.
+# The height, width and channels of activations in Wan's VAE decoders. For these kernels, the height serves as the token count.
 DECODER_FRAME_SHAPES = {"Wan 5B, 256 channels": (352, 640, 256), "Wan 5B, 512 channels": (352, 640, 512), "Wan 14B": (720, 1280, 96)}
 
 
@@ -54,11 +55,13 @@ DECODER_FRAME_SHAPES = {"Wan 5B, 256 channels": (352, 640, 256), "Wan 5B, 512 ch
 def _norm(model: str, noise: DrawRandom, count: int) -> Arguments:
     width = HEAD_DIM * TRANSFORMERS[model][0]
     kind = "rms" if model == "LTX-2" else "layer"
+    # The tokens, and a norm without a weight but with a shift and a scale.
     return noise(1, count, width), Norm(kind, EPSILON, None, noise(1, 1, width), noise(1, 1, width))
 
 
 def _sum(model: str, noise: DrawRandom, count: int) -> Arguments:
     width = HEAD_DIM * TRANSFORMERS[model][0]
+    # `x`, `update` and `gate`, for x + gate * update.
     return noise(1, count, width), noise(1, count, width), noise(1, 1, width)
 
 

@@ -1,4 +1,4 @@
-"""Define the records that the checking child process sends back to `aiprod doctor --gpu`."""
+"""Define the results of `aiprod doctor --gpu`. The command runs its checks in a child process, which sends these records back."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -8,7 +8,7 @@ from typing import Any
 PASSED = "passed"
 FAILED = "failed"
 SKIPPED = "skipped"
-SPEEDS_CHECK = "card speeds"  # the name of the check whose figures are a `MeasuredGPU`
+SPEEDS_CHECK = "card speeds"  # the name of the check that measures a GPU's speeds; its `Result.figures` hold a `MeasuredGPU`
 MODEL_PREFIX = "model "  # the prefix of the names of the checks for --model
 INDENT = 10 * " "  # for the continuation lines of a summary
 
@@ -41,10 +41,12 @@ class Result:
     card               the index of the GPU
     reference          the label of the plain computation that the check compares with
     errors             the relative error of each named result against that reference
-    seconds            the time of a warm run, in total and by result; `first_seconds` includes compiling
+    seconds            the total time of a run after warm-up; `seconds_by_result` has the time of each named result
+    first_seconds      the total time of the first run, which includes compiling
     reason             why the check failed or was skipped
     details            a traceback, or the last output of a process that has ended
-    summary, figures   the findings of a check that measures instead of comparing, in words and as JSON
+    summary            for a check that measures something and compares nothing: its findings in words
+    figures            the same findings as JSON
     """
 
     name: str

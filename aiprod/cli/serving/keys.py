@@ -1,6 +1,6 @@
 """Implement `aiprod keys`, `tenants` and `webhooks`, which manage API keys, tenants' limits and undelivered webhooks.
 
-These commands directly open the database that a Serve config names, so they need no server and no key.
+These commands need no running server and no key. They open the job database directly, at the address in the Serve config.
 """
 
 import sys
@@ -55,7 +55,9 @@ def create_key(
     expires_in: Annotated[
         str | None, typer.Option(metavar="TIME", help="When the key expires, such as 90d or 12h. [default: never]")
     ] = None,
-    returning: Annotated[bool, typer.Option("--returning", help="The tenant was erased, and this is the same customer.")] = False,
+    returning: Annotated[
+        bool, typer.Option("--returning", help="Reuse an erased tenant's name. Use this only if the same customer has returned.")
+    ] = False,
     config: Config = DEFAULT_CONFIG,
     as_json: AsJson = False,
 ) -> None:

@@ -1,7 +1,7 @@
 """Read a RayService with its RayClusters, pods and Events from Kubernetes, and parse them into one `Service` snapshot.
 
 The *active* cluster serves the traffic, and a *pending* one is starting to replace it. A *pool* is a KubeRay worker group.
-The supervisor (`aiprod.kubernetes.supervisor`) stores its state in the annotations that are named below.
+The supervisor (`aiprod.kubernetes.supervisor`) manages upgrades, and stores its state in the annotations that are named below.
 """
 
 import json
@@ -26,22 +26,28 @@ FAILURE_STATUSES = ("DEPLOY_FAILED", "UNHEALTHY")  # Serve's statuses that mean 
 SPEC_HASH_ANNOTATION = "ray.io/hash-without-replicas-and-workers-to-delete"  # KubeRay's annotation with the hash of a cluster's spec
 
 # Annotations that the supervisor puts on a RayCluster.
-DRAINED_ANNOTATION = "aiprod-drained"  # the cluster was told to claim no more jobs
+DRAINED_ANNOTATION = "aiprod-drained"  # the cluster was drained: it was told to claim no more jobs
 RECOVERING = "undone"  # the value of DRAINED_ANNOTATION after the drain was undone, while the cluster's stages load again
-GIVEN_UP_ANNOTATION = "aiprod-hopeless"  # given up, for lack of weights or of progress; the value is `Service.attempt` at that time
-CAUSE_ANNOTATION = "aiprod-waited-for"  # what a cluster was waiting for when it was given up; its pods, which show that, are deleted later
-LOST_ANNOTATION = "aiprod-lost"  # the cluster has lost Ray's state
+# The supervisor has given up on starting this cluster, because it lacks weights or makes no progress.
+# The value is `Service.attempt` at that time. When the user changes the spec or the deadline, the cluster gets another chance.
+GIVEN_UP_ANNOTATION = "aiprod-hopeless"
+# What the cluster was waiting for when it was given up. This is recorded because the pods that show the cause are deleted later.
+CAUSE_ANNOTATION = "aiprod-waited-for"
+LOST_ANNOTATION = "aiprod-lost"  # the cluster has lost Ray's state, and must be replaced
 
 DEADLINE_ANNOTATION = "aiprod-progress-deadline-seconds"  # the user's annotation on the RayService: how long an upgrade may stall
 DEADLINE_SECONDS = 600  # the default of DEADLINE_ANNOTATION, as for a Kubernetes Deployment
 OWN_PODS_SELECTOR = "app.kubernetes.io/part-of=aiprod,ray.io/cluster"  # the label selector for the pods of AIPROD's Ray clusters
 SERVE_LABEL = "ray.io/serve"  # the label by which the Kubernetes Service selects pods; KubeRay puts it on every worker
-GATE = {"name": "aiprod-handover"}  # a scheduling gate, which keeps a cluster's new pods from taking GPUs
+# A scheduling gate: Kubernetes does not schedule a pod that has it. The supervisor puts it on a cluster's pools, so
+# that their new pods do not take the GPUs that are being handed to another cluster.
+GATE = {"name": "aiprod-handover"}
 STARTING_REASONS = ("ContainerCreating", "PodInitializing")  # the reasons for which a container waits during a normal start
 SCHEDULER_SUFFIX = re.compile(r"\.? (no new claims to deallocate|preemption: ).*", re.DOTALL)  # the irrelevant end of a scheduler's message
 WAITING_PREFIX = "waits:"  # the prefix of `Pod.problem` for a pod that cannot start
 OVERDUE_AFTER = timedelta(minutes=1)  # a pod that still exists this long after its grace period is overdue
-IN_PLACE_FIELDS = ("replicas", "minReplicas", "maxReplicas", "tolerations")  # a worker group's fields whose change starts no new cluster
+# These fields of a worker group can change in a running cluster, without KubeRay starting a new cluster.
+IN_PLACE_FIELDS = ("replicas", "minReplicas", "maxReplicas", "tolerations")
 RESOURCE_UNITS = {GPU: 1, "memory": 1, "cpu": 1000}  # the counted resources, with factors that give whole numbers: GPUs, bytes, millicores
 
 Resources = Counter[str]  # the amount of each resource of RESOURCE_UNITS

@@ -1,6 +1,7 @@
-"""Render the control videos (optical flow, tracks, depth, pose) of the miniature's synthetic scenes.
+"""Render control videos of the miniature's synthetic scenes. A control video, such as a depth map, guides the generated video.
 
-These come from the renderer's exact ground truth. Other controls, such as edges, are computed from the frames.
+Optical flow, tracks, depth and pose come from the renderer's exact ground truth. Other controls, such as edges, are
+computed from the frames by the functions in `CONTROLS`.
 """
 
 from collections.abc import Callable, Sequence
@@ -26,7 +27,8 @@ def track_of(clip: Clip, index: int = 0) -> Track:
 def _flow(clip: Clip, frame_rate: float) -> UInt8[Tensor, "1 T H W 3"]:
     """Draw the optical flow as the stage `optical_flow` does. T frames have T - 1 flow fields, so the last image is repeated."""
     images = draw_flow(clip.flow, frame_rate=frame_rate)
-    return CONTROLS["flow"](torch.cat([images, images[:, -1:]], dim=1))
+    one_per_frame = torch.cat([images, images[:, -1:]], dim=1)
+    return CONTROLS["flow"](one_per_frame)  # brightens the images
 
 
 def _tracks(clip: Clip, frame_rate: float) -> UInt8[Tensor, "1 T H W 3"]:
@@ -46,7 +48,7 @@ def _pose(clip: Clip, frame_rate: float) -> UInt8[Tensor, "1 T H W 3"]:
 CONTROL_RENDERERS: dict[str, Callable[[Clip, float], UInt8[Tensor, "1 T H W 3"]]] = {
     "flow": _flow,
     "tracks": _tracks,
-    "depth": lambda clip, frame_rate: draw_nearness(1 - clip.depth),
+    "depth": lambda clip, frame_rate: draw_nearness(1 - clip.depth),  # near points are white
     "pose": _pose,
 }
 
@@ -54,7 +56,10 @@ CONTROL_RENDERERS: dict[str, Callable[[Clip, float], UInt8[Tensor, "1 T H W 3"]]
 def control_clips(
     control: str, seeds: Sequence[int], *, mix: SceneMix, num_frames: int, size: int, frame_rate: float
 ) -> UInt8[Tensor, "B T H W 3"]:
-    """Render the control videos of the scenes with these seeds. Several controls, as in flow+tracks, alternate."""
+    """Render the control videos of the scenes with these seeds.
+
+    `control` may name several controls, as in "flow+tracks". Each scene then gets one of them, chosen by its seed.
+    """
     names = control.split("+")
     videos = list[Tensor]()
     for seed, scene in zip(seeds, scenes_from_seeds(seeds, mix=mix), strict=True):

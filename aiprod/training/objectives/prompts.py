@@ -1,4 +1,4 @@
-"""Encode the captions of a batch for a backbone."""
+"""Encode the captions of a training batch as the input of a backbone, which is the network of the denoiser or the refiner."""
 
 from pathlib import Path
 from typing import Protocol
@@ -22,10 +22,12 @@ class PromptEncoder(Protocol):
     @property
     def learnt(self) -> nn.Module | None: ...
 
-    def encode(self, texts: list[str], *, video: VideoShape) -> Context: ...
+    def encode(self, texts: list[str], *, video: VideoShape) -> Context:
+        """Return the backbone's conditioning: the captions' embeddings, and the size and frame rate of `video`."""
+        ...
 
     def write(self, folder: Path) -> None:
-        """Write the text encoder with its learnt layers."""
+        """Save the text encoder, with its learnt layers, into `folder`."""
         ...
 
 
@@ -45,7 +47,7 @@ class FrozenPromptEncoder:
         return context_of(self._encoder(tokens), tokens.mask, video=video)
 
     def write(self, folder: Path) -> None:
-        pass
+        pass  # nothing was learnt
 
 
 def context_of(embeds: Tensor, mask: Tensor, *, video: VideoShape) -> Context:

@@ -11,8 +11,10 @@ from aiprod_components.families.model_file import FAMILY, MODEL_FILE
 from aiprod_components.hub.catalogue import CATALOGUE, short_name
 from aiprod_components.hub.repositories import find_name, is_named
 
-DENOISER_CONFIG = "denoiser.json"  # marks an AIPROD v2 model, as `model.json` (`MODEL_FILE`) does
-DIFFUSERS_INDEX_FILES = {INDEX, MODULAR_INDEX}  # index files that mark a diffusers model
+# A "marker" is a file whose name reveals a model's layout. DENOISER_CONFIG and MODEL_FILE (`model.json`) mark an
+# AIPROD v2 model, unless the folder also has one of diffusers' index files.
+DENOISER_CONFIG = "denoiser.json"
+DIFFUSERS_INDEX_FILES = {INDEX, MODULAR_INDEX}  # the markers of a diffusers model
 
 
 def is_aiprod_model(weights: str) -> bool:
@@ -35,14 +37,15 @@ def check_layout(name: str, weights: str) -> None:
 
 
 def _find_marker_files(weights: str) -> set[str]:
-    """Return which of the marker files, whose names reveal a model's layout, the weights contain."""
+    """Return the names of the marker files that `weights` contains."""
     if weights == RANDOM_WEIGHTS:
         return set()
-    # The models of the built-in catalogue are all in diffusers' layout. A name may end in `@REVISION`.
+    # The models of the built-in catalogue are all in diffusers' layout. The user may give such a model's short name,
+    # which is a key of CATALOGUE, or its ORG/NAME, for which `short_name` finds that key. Both may end in `@REVISION`.
     is_in_catalogue = weights.partition("@")[0] in CATALOGUE or short_name(weights)
-    if is_in_catalogue and is_named(weights):
+    if is_in_catalogue and is_named(weights):  # `is_named` is false if a local path has that name
         return {INDEX}  # known without asking the hub
     markers = {MODEL_FILE, DENOISER_CONFIG, *DIFFUSERS_INDEX_FILES}
-    if (name := find_name(weights)) is not None:
+    if (name := find_name(weights)) is not None:  # the weights are on the hub
         return markers.intersection(name.sizes)  # `sizes` is keyed by the repository's file names
     return {file for file in markers if os.path.lexists(Path(weights, file))}

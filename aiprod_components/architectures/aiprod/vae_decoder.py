@@ -1,4 +1,7 @@
-"""Decode latents to frames with the VAE of AIPROD v2, chunk by chunk."""
+"""Decode latents to frames with the VAE of AIPROD v2, a few frames at a time.
+
+A long video is generated in several overlapping pieces, which are called "clips" here.
+"""
 
 from collections.abc import Iterator, Sequence
 from typing import Any, cast, overload
@@ -31,7 +34,8 @@ class VAEDecoder(VideoDecoder):
         super().__init__(family, device=device)
         self._grid = family.grid
         self._vae: Any = load_shared(family, "vae_decoder", "vae", device=device)
-        # The memory budget decides the size of the VAE's tiles. With the option `reference`, the tiles are fixed.
+        # The VAE decodes large frames in tiles, whose size follows from the GPU memory that it may use (the budget).
+        # The option `reference` fixes the tile size instead.
         self._budget = NO_BUDGET if cast(BackboneOptions, family.options).reference else memory_budget_of(family, device)
 
     @overload
@@ -44,6 +48,7 @@ class VAEDecoder(VideoDecoder):
     def run(self, call: DecodeClip, progress: Progress) -> DecodedClip: ...
 
     def run(self, call: DecodeVideo | DecodeClip | EncodePart, progress: Progress) -> Video | DecodedClip | StreamPart:
+        # `compute` may return an unfinished result, whose remaining work a replica would give to a host thread.
         return finish_in_this_thread(self.compute(call, progress))
 
     def compute(self, call: DecodeVideo | DecodeClip | EncodePart, progress: Progress) -> Any:
@@ -51,7 +56,12 @@ class VAEDecoder(VideoDecoder):
 
     @torch.inference_mode()
     def _clip(self, call: DecodeClip, progress: Progress) -> DecodedClip:
-        """Decode one clip of a long video: the frames to show as uint8, and the last frames as floats for the next clip."""
+        """Decode one clip of a long video, and return two selections of its frames.
+
+        The frames to show are uint8, and lack the first `call.repeated` frames, which overlap the previous clip.
+        The last `call.tail` frames, from which the next clip starts, stay floats.
+        """
+        # Drop no frames while decoding. The overlap is cut off below.
         pieces = self._decode([cast(Latents, call.latents)], progress, repeated=0, overlap=0)
         frames = torch.cat([piece.cpu() for piece in pieces], dim=2)
         return DecodedClip(to_bytes(frames[:, :, call.repeated :]), frames[:, :, -call.tail :].clone())
@@ -60,7 +70,8 @@ class VAEDecoder(VideoDecoder):
         """Estimate the working memory that decoding takes."""
         if isinstance(call, DecodeVideo) and len(call.decoded) == len(call.clips):  # all clips are decoded already; only encoding is left
             return 0.0
-        return working_bytes(self._budget, self._vae, self._grid.shape_of(call.video)[1:])
+        latent_size = self._grid.shape_of(call.video)[1:]  # frames, height and width
+        return working_bytes(self._budget, self._vae, latent_size)
 
     def vae_frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
         yield from (cast(DecodedClip, clip).pixels for clip in call.decoded)

@@ -1,9 +1,9 @@
 """Compute the sparse self-attention that some Wan models are trained for.
 
 There are two methods: Video Sparse Attention (VSA, https://arxiv.org/abs/2505.13389) and Sparse-Linear Attention
-(SLA, https://arxiv.org/abs/2509.24006). Both compute exact attention only for the key blocks whose means match a
-query block best, and add a learned estimate for the other keys. Both compute each head independently, so ranks can
-divide the heads.
+(SLA, https://arxiv.org/abs/2509.24006). Both split the queries and the keys into blocks. Each query block attends
+exactly to only a few key blocks: those whose mean key best matches the block's mean query. A learned estimate stands in
+for the other keys. Both methods compute each head independently, so ranks can divide the heads among them.
 """
 
 from typing import Any
@@ -22,29 +22,31 @@ SLA_EPSILON = 1e-5  # the epsilon that SLA adds to the divisor of its linear att
 
 
 class SparseLinearAttention:
-    """SLA: a block is a run of consecutive tokens, and the estimate is linear attention over all tokens, then a projection.
+    """Computes SLA. Its blocks are runs of consecutive tokens. Its estimate is linear attention over all tokens, then a linear layer.
 
-    The methods are those of VSA's `TiledAttention`. `attn` is diffusers' attention module.
+    This class has the same methods as `TiledAttention`, which computes VSA. `attn` is diffusers' attention module.
     """
 
     def __init__(self, sparsity: float) -> None:
-        self._density = round(1 - sparsity, 9)  # rounded, since 1 - 0.9 is below 0.1 in floating point, which would lose a block
+        # The fraction of key blocks that get exact attention. It is rounded, since 1 - 0.9 is slightly below 0.1 in
+        # floating point, which would lose a block.
+        self._density = round(1 - sparsity, 9)
 
     def begin(self, grid: tuple[int, ...], device: torch.device) -> None:
         pass  # unlike VSA, SLA does not depend on the shape of the token grid
 
     def project(self, attn: Any, tokens: Float[Tensor, "B N W"]) -> tuple[Heads, ...]:
-        """Return no extra inputs for `attend`. VSA returns its gate here."""
+        """Return the extra inputs of `attend`, of which SLA has none. VSA has one: the gate that weights its estimate."""
         return ()
 
     @torch.compiler.disable
     def attend(self, attn: Any, q: Heads, k: Heads, v: Heads) -> Heads:
-        sizes = _count_tokens(k, KEY_BLOCK)
+        key_block_sizes = _count_tokens(k, KEY_BLOCK)  # `KEY_BLOCK` tokens each, but the last block may be shorter
         query_means = _average_blocks(q, SLA_QUERIES_PER_BLOCK, _count_tokens(q, SLA_QUERIES_PER_BLOCK))
-        key_means = _average_blocks(k, KEY_BLOCK, sizes)
-        chosen = choose_blocks(query_means, key_means, count=int(self._density * len(sizes)))
-        estimate = attn.proj_l(_attend_linearly(q, k, v))
-        return attend_blocks(q, k, v, chosen, sizes, SLA_QUERIES_PER_BLOCK) + estimate
+        key_means = _average_blocks(k, KEY_BLOCK, key_block_sizes)
+        chosen = choose_blocks(query_means, key_means, count=int(self._density * len(key_block_sizes)))
+        estimate = attn.proj_l(_attend_linearly(q, k, v))  # `proj_l` is the linear layer that SLA adds to the model
+        return attend_blocks(q, k, v, chosen, key_block_sizes, SLA_QUERIES_PER_BLOCK) + estimate
 
 
 ATTENTIONS = {VSA: TiledAttention, SLA: SparseLinearAttention}

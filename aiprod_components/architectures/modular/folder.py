@@ -1,7 +1,8 @@
-"""Check the folder of a modular pipeline, find its model in `kinds.py`, and build its family.
+"""Check the folder of one of diffusers' modular pipelines, look up its model in `kinds.py`, and build the model's family.
 
-The folder's index may name other repositories and classes for the parts. These are ignored: only the folder's own parts and `text_model`
-are read, with the classes from `kinds.py`.
+The folder has a subfolder for each part of the model, such as `vae`, and an index file that lists the parts. The index
+may point to other repositories, and may name the parts' classes. Both are ignored: the parts are read from the folder
+itself, with the classes from `kinds.py`. Only the text encoder may come from elsewhere, through the option `text_model`.
 """
 
 import logging
@@ -43,14 +44,14 @@ def make(name: str, weights: str, options: ModularOptions) -> ModularFamily:
         raise CheckpointError(f"{weights} has no {MODULAR_INDEX}; name the folder of {name} in the layout of diffusers")
     if (kind := KINDS.get(str(index.get("_class_name")))) is None:
         raise modular_error(weights, index, served=KINDS)
-    # A workflow chooses one of the model's transformers. The first is the default.
+    # A model may have several transformers for different tasks. The workflow says which is served; the first is the default.
     workflow = options.workflow or next(iter(kind.workflows))
     if workflow not in kind.workflows:
         raise ConfigError(f"workflow {workflow!r} is unknown; it is one of {', '.join(kind.workflows)}")
-    # Only models with `speedups` (see `passes.py`) can skip blocks.
+    # The option `cache` skips transformer blocks. The code for that is in a model's `speedups` (see `passes.py`).
     if options.cache and kind.speedups is None:
         raise ConfigError(f"cache cannot skip the blocks of {kind.title}; leave it out")
-    folder, hub = open_folder(weights, takes_modular=True)
+    folder, hub = open_folder(weights, takes_modular=True)  # `hub` is the model's name on the hub, or None for a local folder
     text_folder = None if options.text_model is None else fetch_folder(options.text_model, with_weights=False)
     if text_folder is None and not (folder / "text_encoder").is_dir():
         way_out = "fetch that folder, or name a model as text_model: for JoyAI-Echo google/gemma-3-12b-it"

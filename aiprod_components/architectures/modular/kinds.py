@@ -1,6 +1,7 @@
-"""List the supported modular pipelines in the table `KINDS`, one row for each model. Nothing here imports torch.
+"""List the models that are served through diffusers' modular pipelines. The table `KINDS` has one row for each model.
 
-A "block" is one step of a modular diffusers pipeline, and a "part" one subfolder of a model, such as `vae`.
+A modular pipeline is a sequence of "blocks", such as a block that encodes the prompt. A "part" is one subfolder of a
+model, such as `vae`. Nothing here imports torch.
 """
 
 from collections.abc import Callable, Mapping
@@ -22,16 +23,20 @@ if TYPE_CHECKING:
     from aiprod_components.architectures.modular.inputs import Inputs
     from aiprod_components.architectures.modular.passes import Speedups
 
-PREPARING_STAGE = "preparing"  # a pseudo-stage: the blocks that resize a call's media on the CPU, before each encoder's own blocks
+# A key of `ModelKind.blocks` that is not a real stage. Its blocks resize a call's media on the CPU. Each encoder stage
+# runs them before its own blocks.
+PREPARING_STAGE = "preparing"
 
 
 @dataclass(frozen=True)
 class Workflow:
     """One way to serve a model, with its own transformer.
 
-    `networks` lists each stage's networks. `takes` and `needs` are the media fields that requests may and must have.
-    `file_pattern` is a regex that recognizes this workflow's weight files by name, since the weights of all workflows have
-    the same shapes.
+    - `networks`: the names of each stage's networks.
+    - `takes`: the media fields that a request may have.
+    - `needs`: the media fields that a request must have.
+    - `file_pattern`: a regex that recognizes this workflow's weight files by name. Their tensors do not reveal the
+      workflow, since all workflows have the same shapes.
     """
 
     networks: Mapping[str, tuple[str, ...]]
@@ -44,29 +49,29 @@ class Workflow:
 class ModelKind:
     """A model with one denoising loop, in which each step is one pass through its transformer.
 
-    - `pipeline`: its class in diffusers, as its index names it.
+    - `pipeline`: the pipeline's class in diffusers, as the index file in the model's folder names it.
     - `networks`: the library and class of each network.
-    - `other_parts`: its folders without weights, besides the tokenizer's, each with a file that it must have.
-    - `blocks`: for each stage, the names of its blocks or groups of blocks.
-    - `loop`: how to run its loop one step at a time.
-    - `decoding`: how to decode its latents to frames.
-    - `sample_rate`: the sample rate of the audio that it generates.
-    - `speedups`: its speed-ups (see `passes.py`). Without them, it can neither use several ranks nor skip steps.
-    - `tiny_decoder_format`: its latent format, for a tiny preview decoder.
-    - `workflows`: the ways to serve it. The first is the default.
-    - `configs`: values that the parts' configs must have. For example, a stage's blocks assume the compression ratios
-      of a VAE that only other stages load.
+    - `other_parts`: the subfolders without weights, other than the tokenizer. Each comes with a file that it must contain.
+    - `blocks`: for each stage, the names of the blocks, or groups of blocks, that the stage runs.
+    - `loop`: how to run the denoising loop one step at a time.
+    - `decoding`: how to decode latents to frames.
+    - `sample_rate`: the sample rate of the generated audio.
+    - `speedups`: the code for using several ranks and for skipping steps (see `passes.py`). None: the model can do neither.
+    - `tiny_decoder_format`: the model's latent format, for a tiny preview decoder.
+    - `workflows`: the ways to serve the model. The first is the default.
+    - `configs`: values that the parts' configs must have, because blocks assume them. For example, a stage that does
+      not load the VAE cannot read its compression ratios, and assumes the values given here.
     - `unused`: for a network, a regex for the modules that no result depends on.
-    - `references`: how it takes reference images, videos and audio, if it does.
-    - `memory_images`: how many reference images a model without `references` takes. These are cropped like frames,
+    - `references`: how the model takes reference images, videos and audio, if it does.
+    - `memory_images`: how many reference images a model without `references` takes. These images are cropped like frames,
       and the text encoder does not see them.
     - `unused_outputs`: encoder outputs that no later stage reads.
-    - `unsupported_fields`: request fields that it refuses in addition to those that all models refuse, each with the reason.
-    - `text_tokens`: how many tokens of a prompt it reads, if not all.
-    - `prompt_form`: the name of the structured format that its prompts should have.
-    - `original_names`: how its original code, and so most LoRAs, name the transformer's layers.
+    - `unsupported_fields`: request fields that this model refuses, in addition to those that all models refuse, each with the reason.
+    - `text_tokens`: how many tokens of a prompt the model reads, if not all.
+    - `prompt_form`: the name of the structured format that prompts should have.
+    - `original_names`: the names of the transformer's layers in the model's original code. Most LoRAs use those names.
     - `file_adapters`: a function that returns how a network's single files differ from its class.
-    - `has_sparse_versions`: whether its transformer may be trained for sparse attention.
+    - `has_sparse_versions`: whether the transformer may be trained for sparse attention.
     - `memory_factor`: corrects the memory estimate of `count_token_bytes` to what `aiprod fit` counts for a pass.
     """
 

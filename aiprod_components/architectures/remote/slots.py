@@ -1,4 +1,7 @@
-"""Limit how many videos each remote server gets at once, and choose the least busy server."""
+"""Limit how many videos each remote server gets at once, and choose the least busy server.
+
+A remote server, such as vLLM-Omni, generates the videos that the `remote` architecture forwards to it.
+"""
 
 import time
 from collections.abc import Sequence
@@ -21,7 +24,7 @@ class ServerSlots:
     def take(self, server: str | None = None) -> str | None:
         """Take a slot on the server with the most free slots, and return that server. Return None if no server is available.
 
-        If `server` is given, as for a resumed job, a slot is taken there even if it is full.
+        A resumed job passes the `server` on which its video already runs. A slot is then taken there, even if none is free.
         """
         with self._lock:
             if server is None:

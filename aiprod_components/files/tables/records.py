@@ -9,7 +9,7 @@ from aiprod_components.errors import shown
 from aiprod_components.files.text_files import bare_name
 
 Names = Sequence[str | re.Pattern[str]]  # the accepted names of one column; the first is the usual one
-Columns = Sequence[Names]  # the columns that a reader knows; the first is required
+Columns = Sequence[Names]  # the columns that a caller looks for; a table must have the first of them
 MAX_SHOWN_KEYS = 12  # max number of unread keys that `Table.note` lists
 
 
@@ -28,7 +28,11 @@ class Record:
 
 @dataclass(frozen=True)
 class Table:
-    """The rows of a file, and what was skipped: title lines above the header, or other keys of a JSON object."""
+    """The rows of a file, and what the reader has skipped.
+
+    `titles` are the skipped lines above the header. `unread_keys` are the keys of a JSON object that hold no rows, such
+    as "version" in {"version": 1, "rows": [...]}.
+    """
 
     records: list[Record]
     header_line: int = 0  # 0: it has no header
@@ -37,7 +41,7 @@ class Table:
 
     @property
     def note(self) -> str:
-        """Say what is not read, as the rest of a sentence that begins with the file's name."""
+        """A note for the user on what was skipped, or an empty string. The caller puts the file's name before the note."""
         if self.unread_keys:
             return f"has keys beside its rows, which are not read: {', '.join(map(shown, self.unread_keys[:MAX_SHOWN_KEYS]))}"
         if self.titles:

@@ -1,6 +1,7 @@
 """Measure and decode the audio of uploaded files, within limits on length, sample rate and channels.
 
-This runs in the sandbox, like `video_probe`, so it imports neither torch nor NumPy.
+Uploads are untrusted, so this code runs in the sandbox, a child process without rights. Code in the sandbox imports
+neither torch nor NumPy.
 """
 
 import io
@@ -29,9 +30,9 @@ from aiprod_components.media.readers.video_probe import (
 
 # The accepted formats, as error messages list them.
 ACCEPTED_AUDIO = "a wav, mp3, aac, flac, m4a, ogg, aiff, caf, mp4, mov or webm"
-# The accepted codecs: as error messages list them, then by FFmpeg's names, which are many for uncompressed audio
-# (PCM).
+# The accepted codecs, as error messages list them.
 CODEC_NAMES = "AAC, MP3, MP2, Opus, Vorbis, FLAC, ALAC, AC-3, E-AC-3, DTS, AMR or PCM"
+# FFmpeg's names for the same codecs. Uncompressed audio (PCM) has a name for each sample format, and so its own list.
 AUDIO_CODECS = (
     *("aac", "mp3", "mp3float", "mp2", "mp2float", "opus", "libopus", "vorbis", "flac", "alac"),
     *("ac3", "eac3", "dca", "amrnb", "amrwb"),
@@ -42,10 +43,10 @@ PCM_CODECS = (
     *("pcm_mulaw", "pcm_alaw"),  # used by telephones
 )
 MIN_SECONDS = 0.01  # shorter audio is inaudible
-MIN_SAMPLE_RATE = 4000  # audio at a lower rate is inaudible
+MIN_SAMPLE_RATE = 4000  # in Hz; a lower rate cannot carry usable audio
 MAX_SAMPLE_RATE = 192_000
 MAX_CHANNELS = 8
-MAX_SAMPLES = MAX_SECONDS * 48_000 * 2  # of all channels together
+MAX_SAMPLES = MAX_SECONDS * 48_000 * 2  # the limit for all channels together: as many samples as the longest 48 kHz stereo audio has
 # FFmpeg's demuxer for each file signature.
 DEMUXERS_BY_SIGNATURE: tuple[tuple[re.Pattern[bytes], str], ...] = (
     (MP4_START, "mov"),

@@ -1,7 +1,8 @@
 """Estimate optical flow with RAFT (Teed & Deng 2020). Weights have the names and shapes of torchvision's `raft_large` and `raft_small`.
 
-Both frames are encoded as features, and every position is correlated with every other one. A recurrent block then updates a coarse
-flow from these correlations and the first frame's context. At the end, the flow is upsampled to every pixel.
+Both frames are encoded as features, and each position of the first frame is correlated with each position of the second.
+A second encoder computes "context" features of the first frame. A recurrent block then refines a coarse flow from the
+correlations and the context. At the end, the flow is upsampled to every pixel.
 """
 
 import math
@@ -20,7 +21,9 @@ from aiprod_components.models.configs import RAFTConfig
 
 STRIDE = 8  # the feature map is this many times smaller than the frame; a "position" is one of its cells
 UPDATES = 12  # iterations of the recurrent block
-MASK_SCALE = 0.25  # scales the weights that upsample the flow (the "mask"), which keeps their gradients small beside the flow's
+# The flow is upsampled with predicted weights, which RAFT calls the "mask". Scaling the mask by this factor keeps its
+# gradients small compared with the flow's gradients.
+MASK_SCALE = 0.25
 Norm = type[nn.Module]
 
 
@@ -54,9 +57,9 @@ class RAFT(nn.Module):
 
         Frames are in [0, 1]; their sides are multiples of `STRIDE`, and not shorter than `shortest_side`.
         """
-        features, others = self.encode(torch.cat([first, second])).chunk(2)
-        *_, last = self.states(features, others, first, updates=updates)
-        return self.enlarge(last)
+        first_features, second_features = self.encode(torch.cat([first, second])).chunk(2)
+        *_, last_state = self.states(first_features, second_features, first, updates=updates)
+        return self.enlarge(last_state)
 
     def encode(self, frames: Float[Tensor, "B 3 H W"]) -> Float[Tensor, "B C h w"]:
         """Return the features by which positions of different frames are matched."""

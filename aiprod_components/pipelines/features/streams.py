@@ -1,6 +1,7 @@
-"""Add streaming to the plan of a long video: one extra step per chunk encodes it for playback at once.
+"""Add streaming to the plan of a long video, so that a client can play the video while it is being made.
 
-The video's own steps do not change, so its file is the same with and without a stream.
+A long video is generated in chunks, which `DecodeVideo` lists as `clips`. An extra step encodes each chunk as soon as
+it is finished. The plan's other steps do not change, so the final file is the same with and without a stream.
 """
 
 from dataclasses import replace
@@ -20,30 +21,35 @@ def with_stream_parts(plan: Plan) -> Plan:
     video = calls[plan.output]
     if not isinstance(video, DecodeVideo) or len(video.clips) == 1:
         return plan
+    # The call that makes the whole video's audio, if a step of the plan makes it.
     whole_audio = calls[video.sound.step] if isinstance(video.sound, Ref) else None
     encode = EncodeTinyPart if isinstance(video, DecodeTiny) else EncodePart
     steps = list(plan.steps)
     start_frames = [0]  # each chunk's first frame in the whole video
     for number, clip in enumerate(video.clips):
-        # The step that makes this chunk is not always a `Refine`, but every such call has the chunk's shape in its
-        # field `video`.
+        # `clip` refers to the step that makes this chunk. That step's call has the chunk's shape in its field `video`.
+        # The call need not be a `Refine`; the cast only satisfies the type checker.
         shape = cast(Refine, calls[cast(Ref[Any], clip).step]).video
         name = f"part_{number + 1}"
         audio = video.sound
         audio_start = 0.0
         if isinstance(whole_audio, DecodeAudio):
-            # Decode the audio together with the previous chunk's. On its own it would start with a click.
+            # Decode this chunk's audio together with the previous chunk's audio. Decoded alone, it would start with a click.
             first = max(number - 1, 0)
             both_chunks = replace(shape, num_frames=start_frames[number] + shape.num_frames - start_frames[first])
-            repeated_latents = (0, *whole_audio.heard[first + 1 : number + 1])  # at the start of each of the chunks
+            # For each of the two chunks: how many of its first audio latents repeat the chunk before it, and are dropped.
+            # The first chunk that is decoded drops none.
+            repeated_latents = (0, *whole_audio.heard[first + 1 : number + 1])
             decode = DecodeAudio(whole_audio.clips[first : number + 1], both_chunks, repeated_latents)
             steps.append(Step(f"{name}_sound", decode))
             audio = Ref[Any](f"{name}_sound")
+            # The time in the whole video, in seconds, at which this decoded audio begins.
             audio_start = plan.grid.audio_latent(start_frames[first], frame_rate=shape.frame_rate) / plan.grid.audio_rate
+        # Build a decoding call of the same class as the whole video's call, but for this chunk alone.
         chunk = type(video)((clip,), shape, sound=audio, decoded=video.decoded[number : number + 1])
         chunk = replace(chunk, kept_frames=video.kept_frames, kept_audio=video.kept_audio)
-        # The frames that overlap the previous chunk are left out of this part. A chunk that was decoded earlier lacks
-        # them already.
+        # The frames that overlap the previous chunk are left out of this part. If an earlier step has decoded the chunk
+        # (`chunk.decoded`), that step has dropped those frames already.
         repeated = video.overlap if number else 0
         part = encode(
             number=number,

@@ -35,6 +35,7 @@ SYNTAX = {
     r"(?<!\w)__[^\W_][\w/-]{0,100}__(?!\w)": "wildcards are not supported; write one of their lines",
     # Prompt editing, such as [cat:dog:0.5]
     r"\[[^\[\]:\d]{0,100}:([^\[\]:\d]{0,100}:)?0?\.\d+\]": "a prompt cannot change between steps; write one text",
+    # The keyword BREAK, with which Stable Diffusion's web UI splits a prompt
     r"(?<=[a-z,.]\s)BREAK(?=\s[a-z(])": "leave it out",
 }
 PATTERNS = {re.compile(pattern): way_out for pattern, way_out in SYNTAX.items()}
@@ -46,7 +47,9 @@ def warn_of_syntax(text: str, *, field: str) -> Iterator[str]:
     """Yield a warning for each kind of another tool's syntax in a text."""
     if not MARKS.search(text):
         return
-    found: dict[str, str] = {}  # one matched text for each piece of advice; of several, that of the earliest pattern
+    # Keep one matched text for each piece of advice. The patterns are tried in reverse order, so that the match of an
+    # earlier pattern overwrites the match of a later pattern.
+    found: dict[str, str] = {}
     for pattern, way_out in reversed(PATTERNS.items()):
         if match := pattern.search(text):
             found[way_out] = match[0]

@@ -24,7 +24,7 @@ MediaByField = dict[str, InputImage | Footage]  # uploads by the name of their r
 
 
 class VideoRequest(BaseModel, frozen=True):
-    """A request for a video. Each pipeline is a subclass with its own name, mixins, fields and `record` method.
+    """A request for a video. Each pipeline is a subclass with its own name and fields. Its method `record` builds the plan.
 
     Defaults, including the seed, are filled in when a request is created, so that the request gives the same plan again
     after a crash.
@@ -32,7 +32,7 @@ class VideoRequest(BaseModel, frozen=True):
 
     model_config = ConfigDict(extra="forbid", hide_input_in_errors=True)  # a logged error must not quote the prompt
     needs_audio: ClassVar[bool] = False  # whether the pipeline needs a family that generates audio
-    has_images: ClassVar[bool] = True  # False: the result is an audio file
+    has_images: ClassVar[bool] = True  # whether the result is a video or an image; False for an audio file
     refines: ClassVar[bool] = True  # whether stage 1's result is upsampled and refined
 
     pipeline: str
@@ -43,22 +43,22 @@ class VideoRequest(BaseModel, frozen=True):
         default_factory=lambda: random.getrandbits(32),
         ge=0,
         le=MAX_SEED,
-        description="Random seed. The same seed and settings give the same frames, but for rounding.",
+        description="Random seed. The same seed and settings give the same frames, apart from rounding differences.",
     )
 
     @property
     @abstractmethod
     def video(self) -> VideoShape:
-        """The shape that the model makes."""
+        """The size, length and frame rate of the video that the model generates."""
 
     @property
     def finished_video(self) -> VideoShape:
-        """The shape of the file that a client gets."""
+        """The shape of the file that a client gets. It may differ from `video`, for example by a doubled frame rate."""
         return self.video
 
     @property
     def prompts(self) -> tuple[str, ...]:
-        """The prompt, and those of later chunks."""
+        """All prompts of the request. A long video is made in chunks, and a subclass may add prompts for the later chunks."""
         return (self.prompt,)
 
     @property

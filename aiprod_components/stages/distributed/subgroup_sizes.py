@@ -7,8 +7,8 @@ from functools import cache
 def subgroup_sizes(count: int) -> tuple[int, ...]:
     """Return the possible subgroup sizes for `count` ranks, in rising order: (1, 2, 4, 8) for 8, and (1, 3, 6) for 6.
 
-    These are 1, the results of halving `count` while it is even, and `count`. Each size divides the next, so
-    subgroups always fit together if their sizes add up to at most `count`.
+    Starting from `count`, each even size is halved, and an odd size is followed by 1. So each size divides the next
+    larger size. Subgroups of different sizes therefore always fit together if their sizes add up to at most `count`.
     """
     if count == 1:
         return (1,)
@@ -16,5 +16,5 @@ def subgroup_sizes(count: int) -> tuple[int, ...]:
 
 
 def subgroups_of(count: int, size: int) -> list[range]:
-    """Return the ranks of each subgroup of one size."""
+    """Split `count` ranks into subgroups of `size` consecutive ranks, and return the ranks of each subgroup."""
     return [range(first, first + size) for first in range(0, count, size)]

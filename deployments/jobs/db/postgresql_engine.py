@@ -19,8 +19,9 @@ SETTINGS = {
     "statement_timeout": "60s",
     # If a host vanishes while it claims or creates a job, it holds that tenant's lock for this long.
     "idle_in_transaction_session_timeout": "5s",
-    # Force index scans: every query over many rows has a matching index. When the queue fills quickly, the planner's statistics
-    # still show an empty table, so it would read and sort all rows. With 100,000 jobs, a claim read 199,012 rows instead of 6.
+    # Force index scans: every query over many rows has a matching index. When the queue fills quickly, the planner's
+    # statistics still show an empty table, and the planner would choose to read and sort all rows.
+    # Without these settings, claiming from 100,000 queued jobs read 199,012 rows instead of 6.
     "enable_bitmapscan": "off",
     "enable_seqscan": "off",
     "enable_sort": "off",
@@ -41,14 +42,15 @@ SERVER_TIMEOUTS = {
     "tcp_keepalives_idle": "10",
     "tcp_keepalives_interval": "5",
     "tcp_keepalives_count": "3",
-    "tcp_user_timeout": "25000",  # milliseconds; no keepalive is sent while a notification is unacknowledged
+    # In milliseconds. Keepalives are not sent while data, such as a NOTIFY message, is unacknowledged. This timeout covers that case.
+    "tcp_user_timeout": "25000",
 }
-DIRECT_MARKER_SETTING = "aiprod.direct"  # a custom setting: if a connection still has it, no pooler is in between
+# A made-up setting that detects a pooler. It is sent when connecting, and then read back. A pooler does not pass it on.
+DIRECT_MARKER_SETTING = "aiprod.direct"
 # One `-c NAME=VALUE` or `--NAME=VALUE` in the URL's `options`.
 OPTION = re.compile(r"(?<!\S)(?:-c\s*|--)([\w.-]+)=((?:\\.|\S)+)")  # a backslash escapes a space
-SETTINGS_REFUSED = re.compile(
-    "startup parameter|command-line options"
-)  # how PgBouncer and Amazon's RDS Proxy refuse a connection with settings
+# Matches the errors with which the poolers PgBouncer and Amazon's RDS Proxy refuse a connection that sends settings.
+SETTINGS_REFUSED = re.compile("startup parameter|command-line options")
 READ_ONLY = "25006"  # SQLSTATE for a write to a read-only server
 
 

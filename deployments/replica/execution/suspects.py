@@ -23,7 +23,7 @@ class _CallEntry:
     created_at: float = 0.0  # when the job was created
     is_suspect: bool = False
     admitted: asyncio.Event = field(default_factory=asyncio.Event)
-    # Set when this call is admitted and blocks a more urgent call. This call then stops, so that the other can enter.
+    # Set when this call is in the replica and keeps a more urgent call out. This call must then stop, so that the other can enter.
     must_yield: threading.Event = field(default_factory=threading.Event)
 
     @property
@@ -38,8 +38,9 @@ class _CallEntry:
     def outranks(self, other: "_CallEntry") -> bool:
         """Return whether this call goes before the other.
 
-        An interactive call goes before a batch call. Within one class and tenant, a higher priority goes first,
-        unless the other job is older by more than the difference between their head starts.
+        An interactive call goes before a batch call. Within one class, only calls of the same tenant are compared.
+        A job's priority gives it a head start in seconds. This call goes first if its head start is longer than the
+        other call's. If the other job is older, the difference in head starts must also exceed the difference in age.
         """
         own = self.priority
         theirs = other.priority
@@ -50,7 +51,11 @@ class _CallEntry:
 
 
 class Isolation:
-    """Admits the calls of one replica by class, priority and arrival. Without a suspect, none waits. Use it in the event loop."""
+    """Admits calls into one replica, and never admits a suspect together with another job's call.
+
+    While there is no suspect, every call is admitted at once. Waiting calls are admitted by job class, then by priority,
+    then by arrival. Use this class only in the event loop.
+    """
 
     def __init__(self) -> None:
         self._inside = list[_CallEntry]()
