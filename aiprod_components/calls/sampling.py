@@ -1,4 +1,7 @@
-"""Define the settings of sampling calls: noise levels, guidance, pinned and guiding latents, and LoRAs."""
+"""Define the settings that a sampling call carries: noise levels, guidance, LoRAs, and the latents that condition the video.
+
+Such latents are either held fixed within the video (`Pin`), or shown to the network in addition to the video (`Guide`).
+"""
 
 from dataclasses import dataclass
 from functools import cached_property
@@ -14,12 +17,12 @@ if TYPE_CHECKING:  # so that planning does not load torch
 
 # Directions of the cross-attention between audio and video.
 DIRECTIONS = ("both", "sound_to_pictures", "pictures_to_sound")
-NATIVE_SAMPLERS = ("unipc", "euler", "lcm")  # samplers that a model's own pipeline can use; see `Schedule`
+NATIVE_SAMPLERS = ("unipc", "euler", "lcm")  # the choices for a model that samples with its own pipeline, as diffusers' models do
 # The forward passes of a guided step: with the prompt, with the negative prompt, with some self-attention skipped
 # ("perturbed"), and without cross-attention between audio and video ("isolated"). See `Guidance`.
 Pass = Literal["conditional", "unconditional", "perturbed", "isolated"]
 
-# Network evaluations per step, by sampler. The last step, to noise level 0, always takes one.
+# The network evaluations per step, for each of our own samplers. The last step, to noise level 0, always takes one.
 EVALUATIONS_PER_STEP: dict[str, int] = {
     "euler": 1,
     "euler_ancestral": 1,
@@ -34,8 +37,11 @@ EVALUATIONS_PER_STEP: dict[str, int] = {
 class Projection:
     """Adaptive projected guidance (Sadat et al. 2024).
 
-    The part of the guidance that is parallel to the prediction is multiplied by `parallel`. `threshold` limits the
-    guidance's root mean square (0: no limit). A negative `momentum` subtracts part of the earlier steps' guidance.
+    The guidance is the difference between the conditional and the unconditional prediction.
+
+    - `parallel`: the factor for the part of the guidance that is parallel to the conditional prediction.
+    - `threshold`: the limit on the guidance's root mean square (0: no limit).
+    - `momentum`: the factor with which the earlier steps' guidance is added. A negative factor subtracts it.
     """
 
     parallel: float = 0.0

@@ -28,8 +28,10 @@ def combine(guidance: Guidance, denoised: Mapping[Pass, Tensor], *, momentum: Te
     `denoised` has each pass's estimate of the clean latents: "conditional" with the prompt, "unconditional" with the
     negative prompt, "perturbed" with blocks skipped, and "isolated" without attention between audio and video.
 
-    `free` marks the positions that are being generated (None: all). Only these count in norms and deviations. So
-    pinned frames, where all estimates are equal, do not change how the rest is guided.
+    `momentum` comes from the previous step's `GuidedEstimate`.
+
+    `free` marks the positions that are being generated (None: all). Only those positions count in norms and standard
+    deviations. So frames that are given, and for which all passes agree, do not change how the other frames are guided.
 
     See classifier-free guidance (Ho & Salimans 2022), spatiotemporal skip guidance (Hyung et al. 2024), and guidance
     in an interval (Kynkäänniemi et al. 2024).
@@ -41,7 +43,7 @@ def combine(guidance: Guidance, denoised: Mapping[Pass, Tensor], *, momentum: Te
     result = conditional
     if "unconditional" in denoised:
         difference = conditional - denoised["unconditional"]
-        if guidance.projection is not None:
+        if guidance.projection is not None:  # adaptive projected guidance
             # Add the earlier steps' guidance. With a negative factor, this dampens what all steps have in common.
             momentum = difference if momentum is None else difference + guidance.projection.momentum * momentum
             difference = limit_rms(momentum, guidance.projection, mask=mask)

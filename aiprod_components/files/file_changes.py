@@ -11,7 +11,7 @@ COPY_SECONDS = 60.0  # a file that has not been written for this long counts as 
 
 
 class FileSnapshot:
-    """A snapshot of some files' state, for detecting later changes."""
+    """Remembers each file's inode, size and modification time, in order to detect later changes."""
 
     def __init__(self, files: Iterable[Path]) -> None:
         self._states = {file: _state_of(file) for file in files}
@@ -37,20 +37,21 @@ class FileSnapshot:
 
 
 def truncated_file_error(file: Path, problem: str, *, way_out: str) -> CheckpointError:
-    """Return the error for a truncated file, with `way_out` as its hint.
+    """Return the error for a truncated file. `problem` is the error's message, and `way_out` is advice for the user.
 
-    If the file was written recently, it may still be being copied, so the error is the transient FileChangingError.
+    A file that was written recently may be an unfinished copy. The error is then a FileChangingError, which is transient.
     """
     state = _state_of(file)
-    # `state[-1]` is the mtime in nanoseconds. `abs`, because a file server's clock may be ahead of ours.
+    # `state[-1]` is the mtime in nanoseconds. The age needs `abs`, because a file server's clock may be ahead of ours.
     if state is not None and abs(time.time() - state[-1] / 1e9) < COPY_SECONDS:
         return FileChangingError(problem, hint=f"wait if it is still being copied, or else {way_out}")
     return CheckpointError(problem, hint=way_out)
 
 
 def _state_of(file: Path) -> tuple[int, int, int] | None:
-    """Return what identifies a file's version. The ctime is left out: Kubernetes sets the owner of a volume's files for
-    every new pod.
+    """Return a file's inode, size and mtime in nanoseconds, or None if they cannot be read.
+
+    The ctime is left out. It changes with every new pod, because Kubernetes then sets the owner of a volume's files.
     """
     try:
         status = file.stat()

@@ -1,6 +1,7 @@
 """Quantize weights to FP8 with one scale per row, and provide the layers that compute with them.
 
-A layer either dequantizes its weight for each call, or quantizes its input too (with the kernel `narrow`) and multiplies in FP8.
+A layer computes in one of two ways. Either it dequantizes its weight for each call, or it also quantizes its input to
+FP8 (the function `narrow`) and multiplies in FP8.
 """
 
 from functools import cache
@@ -13,20 +14,21 @@ from torch import Tensor, nn
 
 from aiprod_components.kernels.fused import fused
 
-FP8_DTYPE = torch.float8_e4m3fn  # the FP8 dtype
+FP8_DTYPE = torch.float8_e4m3fn
 SCALED_MATMUL: Any = torch.ops.aten._scaled_mm  # PyTorch's FP8 matmul
 FP8_MAX = torch.finfo(FP8_DTYPE).max  # the largest FP8 value, 448
 MIN_ROW_MAGNITUDE = 1e-12  # lower bound on a row's largest magnitude, so that a row of zeros has a scale too
 FP8_DIM_MULTIPLE = 16  # FP8 matmuls on a GPU need both dimensions of a weight to be multiples of this
-SPACING = torch.finfo(FP8_DTYPE).eps  # distance between neighbouring FP8 values from 1 to 2
+SPACING = torch.finfo(FP8_DTYPE).eps  # the distance between neighbouring FP8 values in the range from 1 to 2
 SMALLEST_NORMAL = torch.finfo(FP8_DTYPE).smallest_normal  # below this value, FP8 values are evenly spaced
-# A weight that was dequantized from an FP8 file should get its original FP8 values back. `find_scales` therefore
-# tries to scale each row's maximum to each of these values: the largest FP8 value for each of the eight mantissas.
+# Some weights come from an FP8 file, and were dequantized to BF16 on loading. Quantizing them should restore the file's
+# values exactly. In that file, a row's maximum had one of FP8's eight mantissas. PEAKS has the largest FP8 value with
+# each mantissa. `find_scales` maps the row's maximum to each peak in turn, and tests whether the row then has FP8 values.
 PEAKS = (448.0, 416.0, 384.0, 352.0, 320.0, 288.0, 256.0, 240.0)
-SAMPLE = 32  # values of each row on which such a scale is tested
-# A scaled value counts as an FP8 value if it is within this relative distance of one. It is not exact, because the
-# value and its row's maximum were both rounded to BF16.
-ON_GRID = 0.01
+TESTED_VALUES = 32  # that test looks only at this many values, from the start of each row
+# In that test, a scaled value counts as an FP8 value if it is within this relative distance of one. The match cannot be
+# exact, because the value and its row's maximum were both rounded to BF16.
+FP8_TOLERANCE = 0.01
 VALUES_AT_ONCE = 2**20  # values quantized at a time, so that no whole weight is held in FP32
 
 
@@ -50,14 +52,14 @@ def dequantize_weight(weight: Tensor, scale: Tensor, dtype: torch.dtype) -> Tens
 def find_scales(rows: Float[Tensor, "M K"]) -> tuple[Float[Tensor, "M 1"], Bool[Tensor, " M"]]:
     """Return a scale for each row, and whether the row's values are FP8 values under that scale.
 
-    A row from an FP8 file, scaled or not, gets a scale that restores the file's values. Any other scale would round it a second time. Other
-    rows use the whole range of FP8.
+    A row that comes from an FP8 file gets a scale that restores the file's values, whether or not that file had scales.
+    Any other scale would round the row a second time. Every other row gets the scale that maps its maximum to FP8_MAX.
     """
     largest = rows.abs().amax(dim=1, keepdim=True).float().clamp(min=MIN_ROW_MAGNITUDE)
     candidates = largest / torch.tensor(PEAKS, dtype=torch.float32, device=rows.device)
-    scaled = rows[:, None, :SAMPLE] / candidates[:, :, None]
+    scaled = rows[:, None, :TESTED_VALUES] / candidates[:, :, None]
     distance = (scaled.to(FP8_DTYPE).float() - scaled).abs()
-    fits = (distance <= ON_GRID * scaled.abs()).all(dim=2)
+    fits = (distance <= FP8_TOLERANCE * scaled.abs()).all(dim=2)
     first = fits.int().argmax(dim=1, keepdim=True)  # 0 where none fits
     return candidates.gather(1, first), fits.any(dim=1)
 

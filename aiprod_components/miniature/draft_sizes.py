@@ -1,4 +1,4 @@
-"""Warn if a plan's stage 1 (the draft) is too small or too large for the miniature demo model.
+"""Warn if a request's draft (the video of stage 1) is too small or too large for the demo model, the miniature.
 
 This module does not import torch.
 """
@@ -10,23 +10,27 @@ from aiprod_components.plan import Plan
 from aiprod_components.values import VideoShape
 
 MIN_SIDE = 48  # min side of a draft in pixels; at 32x32 most videos show only background, even with a first frame
-# The (best, max) side of a draft in pixels, for a prompt alone. Stage 1 was trained mostly at 64, and seldom at 128.
+# The (best, max) side of a draft in pixels, for a request with only a prompt. Stage 1 was trained mostly at 64 pixels,
+# and seldom at 128.
 SIDES_FROM_TEXT = (64, 96)
-SIDES_FROM_MEDIA = (96, 128)  # The same with an input image or video, which stabilizes the shape and so allows larger drafts.
+# The same for a request with an input image or video. That input keeps the object's shape stable, so drafts can be larger.
+SIDES_FROM_MEDIA = (96, 128)
 
 
 def warn_of_draft(plan: Plan, *, video: VideoShape, sides: Sequence[int], has_media: bool) -> str | None:
     """Return a warning if the draft's size spoils the video; otherwise None.
 
-    `sides` are the heights and widths that the pipeline can make, in ascending order. `has_media` says that the
-    request has an input image or video.
+    `video` is the shape of the final video. `sides` are the heights and widths of final videos that the pipeline can
+    make, in ascending order. `has_media` says that the request has an input image or video.
     """
+    # The draft's shape is that of the first Denoise call. A step with `other` set runs on another model, and does not count.
     draft = next((step.call.video for step in plan.steps if isinstance(step.call, Denoise) and step.other is None), None)
     if draft is None:
         return None
 
     def side_for(draft_side: int) -> int:
         """Return the smallest side of the final video for which the draft's side is at least `draft_side`."""
+        # The draft's side is `side * draft.width / video.width`. The comparison is multiplied out, to stay in integers.
         return next(side for side in sides if side * draft.width >= draft_side * video.width)
 
     best, maximum = SIDES_FROM_MEDIA if has_media else SIDES_FROM_TEXT

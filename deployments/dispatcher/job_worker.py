@@ -49,14 +49,15 @@ from deployments.telemetry.logs import log_context, logger
 
 log = logger(__name__)
 
-RETRY_SECONDS = 1.0  # pause before a failed database write or a failed round of a dispatcher's loop is repeated
-UPLOAD_BYTES = 4_000_000_000  # max total size of the running jobs' uploads; a job beyond it waits in the queue
+RETRY_SECONDS = 1.0  # the pause before a dispatcher retries a failed database write, or a failed iteration of its claim loop
+# The max total size of the uploads that running jobs hold in memory. A job whose uploads do not fit waits in the queue.
+UPLOAD_BYTES = 4_000_000_000
 
 
 class JobWorker:
-    """Runs the attempts of one dispatcher.
+    """Runs the jobs that one dispatcher has claimed.
 
-    `on_settled` is called once the database has accepted or refused an attempt's outcome.
+    `on_settled` is called at the end of an attempt, once the database has accepted or refused the attempt's outcome.
     """
 
     def __init__(
@@ -78,16 +79,19 @@ class JobWorker:
         self._stages = stages
         self._telemetry = telemetry
         self._on_settled = on_settled
-        # The moderator's handle, as a mapping that is merged into each job's stage handles.
+        # The moderator is called like a stage, so this mapping is merged into each job's stage handles.
         self._moderator = {} if moderator is None else {MODERATOR: cluster.connect_handle(moderator)}
+        # Tracks which weights each family's stages have loaded.
         self._weights = {name: KnownWeights(name, stages_of(family), cluster) for name, family in families.items()}
-        # Limits the calls of batch jobs at each stage (`stage_id`, as FAMILY.STAGE), so that interactive calls find free slots.
+        # Limits how many calls of batch jobs each stage gets at once, so that interactive jobs find the stage free.
+        # A `stage_id` is "FAMILY.STAGE". `stages.now` is the latest known state of the stages: `spare` has each stage's
+        # limit, and `hosts` names the process of each stage that shares one.
         self._gates = BatchGates(
             lambda stage_id: stages.now.spare.get(stage_id, 1),
             host_of=lambda stage_id: stages.now.hosts.get(stage_id),  # noqa: PLW0108 - `now` changes
         )
-        # The memory budget for uploads. Each job class has its own, since a batch job holds its uploads while it
-        # waits behind interactive jobs.
+        # Batch jobs and interactive jobs each have their own memory budget for uploads, because a batch job holds its
+        # uploads while it waits behind interactive jobs. Uploads of up to `small_bytes` are never refused.
         self._upload_budgets = {job_class: UploadBudget(UPLOAD_BYTES, small_bytes=MAX_BYTES) for job_class in JobClass}
         self._replica = replica_id()
         self._started_at = time.time()

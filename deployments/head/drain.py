@@ -1,7 +1,7 @@
-"""Store an operator's order to drain the cluster: its dispatchers then finish their jobs and claim no more.
+"""Store the flag by which an operator drains the cluster. While it is set, dispatchers finish their jobs and claim no more.
 
-The flag is in the key-value store of this cluster's head node. It survives a restart of the dispatchers, and also
-of the head if Ray keeps that store in Redis.
+The flag is in the key-value store of this cluster's head node. It survives a restart of the dispatchers. If Ray keeps
+that store in Redis, the flag also survives a restart of the head.
 """
 
 from typing import NamedTuple
@@ -23,4 +23,5 @@ def set_draining(is_draining: bool) -> None:
 
 
 def is_draining() -> bool:
+    """Return whether the flag is set. In a process that is not connected to a Ray cluster, return False."""
     return head_store.is_connected() and head_store.get(KEY) == b"1"

@@ -14,14 +14,15 @@ NO_HOSTS: Mapping[str, str] = {}
 
 
 def find_stages(family: str, *, stages: Iterable[str], hosts: Mapping[str, str] = NO_HOSTS) -> dict[str, DeploymentHandle]:
-    """Return handles to these stages of a family. Asks Serve's controller. Raises NotReadyError when the family is not deployed.
+    """Ask Serve's controller for handles to these stages of a family. Raises NotReadyError if the family is not deployed.
 
-    `hosts` maps each stage that runs in a shared process to that process's Serve application. Any other stage is a
-    deployment of its own, in the application that is named after the family.
+    Several stages can share one process. `hosts` maps each such stage to the Serve application of its process, whose
+    deployment is named SHARED. Any other stage is a deployment of its own, in the application that is named after the family.
     """
     # For each stage, the names of its deployment and its application.
     deployments = {stage: (SHARED, hosts[stage]) if stage in hosts else (stage, family) for stage in stages}
     try:
+        # Make one handle per deployment, so that stages in the same process share a handle.
         handles = {(name, app): connect_handle(serve.get_deployment_handle(name, app_name=app)) for name, app in set(deployments.values())}
         return {stage: handles[deployment] for stage, deployment in deployments.items()}
     except (RayServeException, KeyError) as error:  # no Serve, or no such application

@@ -1,7 +1,10 @@
 """Query and change jobs through `JobStore`, the interface for the rest of the server. Each method is one transaction.
 
-A dispatcher holds a running job by a claim: the job's id, attempt and owner. CLAIM_HOLDS is the SQL condition that a claim is
-still valid. The statements are built once, at import, because building one takes longer than running it.
+A dispatcher holds a running job by a claim, which consists of the job's id, the attempt, and the dispatcher (the owner).
+The claim is a lease: unless the dispatcher renews it in time, the job can be taken away. CLAIM_HOLDS is the SQL condition
+that a claim is still valid. A job with a valid claim is called "held".
+
+The SQL statements are built once, at import, because building a statement takes longer than running it.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -54,8 +57,8 @@ from deployments.scheduling.queue import Slots, TenantTurn, choose_turns
 
 # The status that clients see: a claimed job counts as queued until a stage has begun.
 shown_status = case((and_(is_claimed, not_(jobs.c.begun)), QUEUED), else_=jobs.c.status)  # must agree with `Job.shown_status`
-MAX_PARAMETERS = 10_000  # per statement; SQLite allows 32,766
-# The values for a failed job, which expires after `kept_seconds`.
+MAX_PARAMETERS = 10_000  # max bound parameters per statement; SQLite allows 32,766
+# The column values of a failed job, which expires `kept_seconds` from now. `Clock()` is the database's current time.
 _after_retention = Clock() + bindparam("kept_seconds", type_=Double)
 FAILED_VALUES = {"status": FAILED, "expires_at": _after_retention}
 
@@ -63,7 +66,7 @@ FAILED_VALUES = {"status": FAILED, "expires_at": _after_retention}
 _in_seconds = Clock() + bindparam("seconds", type_=Double)  # the time `seconds` from now
 _is_among_ids = jobs.c.id.in_(bindparam("ids", expanding=True))
 _claim = jobs.c.id, jobs.c.attempt, jobs.c.owner  # the columns that make up a claim
-# The job is held by one of `claims`. The redundant condition on `ids` lets the database use its index.
+# The condition that a job is held by one of `claims`. The test of `ids` is redundant, but lets the database use its index.
 _all_held = and_(_is_among_ids, tuple_(*_claim).in_(bindparam("claims", expanding=True)), jobs.c.status == IN_PROGRESS)
 GET = select(*JOB_COLUMNS).where(jobs.c.id == bindparam("job"))
 GET_ALL = select(*JOB_COLUMNS).where(_is_among_ids)
@@ -74,12 +77,14 @@ IS_HELD = select(jobs.c.id).where(CLAIM_HOLDS)
 RENEW = update(jobs).where(_all_held).values(lease_until=_in_seconds).returning(*_claim)  # extend the leases of held jobs
 # Lock the held jobs, skipping any that another transaction has locked.
 LOCK_HELD = select(*_claim, jobs.c.watched).where(_all_held).with_for_update(skip_locked=True)
+# Record that a job has made progress. A higher `version` tells the job's watchers that the job has changed.
 WRITE_PROGRESS = update(jobs).where(CLAIM_HOLDS).values(version=jobs.c.version + 1, begun=True)
 WATCH = update(jobs).where(jobs.c.id == bindparam("job")).values(watched=True)  # note that a client wants previews
 # CHANGE sets any columns of a held job. RELEASE requeues it, to be claimed again after `seconds`.
 CHANGE = build_update(CLAIM_HOLDS, {})
 RELEASE = build_update(CLAIM_HOLDS, {**REQUEUED_VALUES, "not_before": _in_seconds})
-# When a completed video expires: `seconds` after now, or after its batch's deadline, so that it outlasts the batch.
+# When a completed video expires. Usually that is `seconds` from now. For the job of a batch, `seconds` count from the
+# batch's deadline, so that the video outlasts the batch.
 _video_expires_at = func.coalesce(jobs.c.deadline, Clock()) + bindparam("seconds", type_=Double)
 FINISH = build_ending_update(CLAIM_HOLDS, {"status": COMPLETED, "expires_at": _video_expires_at})
 FAIL = build_ending_update(CLAIM_HOLDS, FAILED_VALUES)
@@ -90,9 +95,11 @@ LEASE_EXPIRED = select(jobs.c.id).where(is_claimed, jobs.c.lease_until < Clock()
 class JobStore:
     """Stores the jobs of all tenants, for any number of threads and processes.
 
-    Methods that take a claim return the changed job. They change nothing, and return None or False, if the claim has been lost.
-    With `retention_hours`, failed and cancelled jobs expire too, since their uploads take space. They expire after that
-    time or after a week, whichever is shorter.
+    A method that takes a claim returns the changed job. If the claim has been lost, the method changes nothing, and
+    returns None or False.
+
+    If `retention_hours` is set, failed and cancelled jobs expire as completed jobs do, because their uploads take space.
+    They expire after `retention_hours` or after a week, whichever is shorter.
     """
 
     def __init__(self, database: Database, limits: QueueArgs, *, retention_hours: float | None = None) -> None:

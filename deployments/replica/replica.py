@@ -55,7 +55,7 @@ log = logger(__name__)
 
 @dataclass
 class _StepCounter:
-    """Counts the steps that a replica has taken."""
+    """Counts the pieces of work that a replica has done: sampler steps, and other parts of calls."""
 
     total: int = 0
 
@@ -72,24 +72,27 @@ class Replica:
     _config: type[StageConfig] = StageConfig  # the schema of the deployment's `user_config`
 
     def __init__(self, name: str, stages: Sequence[tuple[Family, str]], cluster: Cluster = RAY) -> None:
-        start_telemetry()  # sets up this process's telemetry
+        start_telemetry()
         self._cluster = cluster
         self._name = name
         self._replica = replica_id()
-        device = granted_device()
+        device = granted_device()  # the GPU that Ray has assigned to this replica, or the CPU
         ranks = ranks_here()  # None unless the replica spans several GPUs
-        count = 1 if ranks is None else ranks.count
-        # Only rank 0 offloads weights to RAM, so it may use the part of the RAM that goes with all ranks' GPUs.
-        ram_fraction = min(count * granted_ram_fraction(device), 1.0)
+        rank_count = 1 if ranks is None else ranks.count
+        # A replica may use the same fraction of the machine's RAM as it has of the machine's GPUs. Only this process (rank 0)
+        # offloads weights to RAM, so it gets the fractions of all ranks.
+        ram_fraction = min(rank_count * granted_ram_fraction(device), 1.0)
+        # "Neighbours" are other processes that may use the same GPU.
         self._gpu = GPU(device, has_neighbours=has_neighbours(), ram_fraction=ram_fraction)
-        self._thread = StageThread(name, self._gpu, ranks=count)
-        self._gpus = 0 if device.type == "cpu" else count
-        # Only a replica on exactly one GPU batches by default.
+        self._thread = StageThread(name, self._gpu, ranks=rank_count)
+        self._gpus = 0 if device.type == "cpu" else rank_count  # the number of GPUs
+        # By default, requests are batched only if the replica has exactly one GPU.
         self._default_max_batch = MAX_BATCH_SIZE if self._gpus == 1 else 1
         self._thread.sizes.max_size = self._default_max_batch
         if not self._gpus:
             keep_freed_memory()  # on a CPU, have malloc reuse freed memory instead of returning it to the OS
-        vae_budget = partial(granted_vae_memory, process=stages, device=device, ranks=count)
+        # `vae_budget(family, stage)` is the GPU memory that a stage may use for the tiles of its VAE.
+        vae_budget = partial(granted_vae_memory, process=stages, device=device, ranks=rank_count)
         self._stages = [
             SwappableStage(family, stage, device=device, ranks=own, vae_budget=vae_budget(family, stage))
             for (family, stage), own in zip(stages, self._ranks_by_stage(stages, ranks), strict=True)

@@ -1,4 +1,4 @@
-"""Serve a request for images: run a one-frame job for each image, and build OpenAI's response."""
+"""Serve a request for images: run a one-frame video job for each image, and build a response in the format of OpenAI's API."""
 
 import base64
 import hashlib
@@ -15,23 +15,27 @@ from deployments.service.videos import VideoService
 
 
 async def make_images(service: VideoService, bodies: list[Body], *, caller: Caller, idempotency_key: str | None) -> list[Job]:
-    """Create one job for each of `bodies`, and return the jobs when all have ended.
+    """Create one job for each request body in `bodies`, and return the jobs when all have ended.
 
     Without an idempotency key, all jobs are cancelled if one of them is refused or the client disconnects.
     """
     async with AsyncExitStack() as stack:
         ids: list[str] = []
         for number, body in enumerate(bodies):
-            # Each job needs its own idempotency key, derived from the request's.
+            # If the request has an idempotency key, each job needs a key of its own, which is derived from it.
             key = idempotency_key and hashlib.sha256(f"image {number} {idempotency_key}".encode()).hexdigest()
-            with image_errors():
+            # Each job's context stays open until all jobs have ended, so that an error can still cancel the job.
+            with image_errors():  # rewords errors about fields that the client did not send
                 created = await stack.enter_async_context(create_for_waiting_client(service, body, caller=caller, idempotency_key=key))
             ids.append(created.video["id"])
         return [await service.ended(video_id, caller=caller) for video_id in ids]
 
 
 async def images_object(service: VideoService, jobs: list[Job], options: ImageFields, *, url_of: Callable[[str], str]) -> Images:
-    """Describe completed jobs as OpenAI describes images."""
+    """Build the response for completed jobs, in the format of OpenAI's images API.
+
+    Each image is given in Base64 or as a URL. `url_of` returns the download URL for a job's id.
+    """
 
     async def describe(job: Job) -> Image:
         image = describe_image(job)

@@ -1,8 +1,8 @@
-"""Compute the queue positions of waiting jobs, and read the "holds": whether an operator has paused the queue or a tenant.
+"""Tell clients the position of their waiting jobs in the queue, and whether an operator has paused the queue or their tenant.
 
-A position depends on the jobs of all tenants, so finding one needs a snapshot of the whole queue. The snapshot of a
-long queue is therefore cached, and refreshed in the background, so that a request costs the same however long the queue is.
-Only one snapshot is read at a time; otherwise many requests would take all of the database's threads.
+A job's position depends on the jobs of all tenants, so finding it needs a snapshot of the whole queue. The snapshot of a
+long queue is cached, and refreshed in the background. So a request costs the same however long the queue is.
+Only one snapshot is read at a time. Otherwise, many requests at once would take all of the database's threads.
 """
 
 import asyncio
@@ -18,15 +18,18 @@ from deployments.jobs.records import QUEUED, Holds, Job
 from deployments.jobs.store import JobStore
 from deployments.scheduling.job_priority import JobClass
 
-# A queue of up to this many jobs is read anew for each request, which is as fast as reading a page of videos.
+# A queue of up to this many jobs is read anew for each request. That is as fast as listing one page of videos.
 MAX_SHORT_QUEUE_JOBS = 200
-# A longer queue's snapshot is refreshed once its age is this many times what reading it took. At twice that age,
-# requests wait for the new snapshot.
+# The snapshot of a longer queue is reused for this many times as long as it took to read. For example, a snapshot that
+# took 0.1 s is refreshed in the background after 3 s. Once it is twice that old, requests wait for the new snapshot.
 REUSE_FACTOR = 30
 
 
 class QueuePositions:
-    """Reads a snapshot of the queue when a client asks for a position in it. Each snapshot also refreshes `holds`."""
+    """Reads a snapshot of the queue when a client asks for a position in it.
+
+    `holds` says what operators have paused: the whole queue, or single tenants. It is read again with each snapshot.
+    """
 
     def __init__(self, jobs: JobStore) -> None:
         self._jobs = jobs
@@ -38,19 +41,21 @@ class QueuePositions:
         self._refreshing: asyncio.Task[_QueueSnapshot] | None = None
 
     async def find(self, jobs: Iterable[Job]) -> dict[str, int]:
-        """Return the positions of those jobs that wait, by id; 1 is next. The jobs of batches have none."""
+        """Return the position of each queued job among `jobs`, by job id. Position 1 runs next. Jobs of batches get no position."""
         queued = [job for job in jobs if job.status == QUEUED]
         if not queued:
             return {}
-        waiting = [job for job in queued if job.job_class is JobClass.INTERACTIVE]
+        interactive = [job for job in queued if job.job_class is JobClass.INTERACTIVE]
+        # Use the cached snapshot only if it shows a long queue.
         snapshot = self._snapshot if self._snapshot.length > MAX_SHORT_QUEUE_JOBS else await self._fresh_snapshot()
         if snapshot.length <= MAX_SHORT_QUEUE_JOBS:
-            return {job.id: snapshot.positions[job.id] for job in waiting if job.id in snapshot.positions}
+            return {job.id: snapshot.positions[job.id] for job in interactive if job.id in snapshot.positions}
         if (age := time.monotonic() - self._refreshed_at) > self._reuse_seconds:
-            refreshing = self._join_refresh()
+            refreshing = self._join_refresh()  # starts a refresh, unless one is running already
             if age > 2 * self._reuse_seconds:
                 snapshot = await asyncio.shield(refreshing)
-        return {job.id: snapshot.positions.get(job.id) or snapshot.estimate(job) for job in waiting}
+        # The snapshot of a long queue has only some of the jobs. The positions of the others are estimated.
+        return {job.id: snapshot.positions.get(job.id) or snapshot.estimate(job) for job in interactive}
 
     async def _fresh_snapshot(self) -> "_QueueSnapshot":
         """Return a snapshot whose reading began after this call, so that it includes the caller's jobs.

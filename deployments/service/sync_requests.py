@@ -22,22 +22,25 @@ _detached: set["asyncio.Task[Any]"] = set()  # keeps background tasks alive: the
 async def create_for_waiting_client(
     service: VideoService, body: Body, *, caller: Caller, idempotency_key: str | None
 ) -> AsyncGenerator[Created, None]:
-    """Create a video for a client that waits inside this context.
+    """Create a video job, and yield it. The caller waits for the job inside the `async with` block.
 
-    With an idempotency key, the job continues whatever happens to the call, since the client's retry will find it.
+    With an idempotency key, the job continues whatever happens to the request, since the client's retry will find the job.
     Without a key, the job is cancelled if the block is cancelled or raises. If the block raises and the job cannot be
     cancelled, the error becomes UnwatchedError, which tells the client the video's id.
 
-    The limit on waiting clients is checked first, so a refused call stores nothing.
+    The server limits the number of waiting clients (`reserve_stream`). That limit is checked first, so a refused request
+    stores no job.
     """
     with service.reserve_stream(caller):
+        # Create the job in a task of its own, which finishes even if the client disconnects meanwhile.
         creating = _detach(service.create(body, caller=caller, idempotency_key=idempotency_key, with_position=False))
-        del body  # its files must not stay in memory while the client waits
+        del body  # the uploaded files must not stay in memory while the client waits
         if idempotency_key is not None:
             yield await asyncio.shield(creating)
             return
 
         async def cancel() -> bool:
+            """Cancel the job, and return whether that worked. The cancellation goes on even if this request is cancelled."""
             return await asyncio.shield(_detach(_cancel(service, creating, caller)))
 
         try:
@@ -46,7 +49,7 @@ async def create_for_waiting_client(
             await cancel()
             raise
         except Exception as error:
-            was_refused = creating.exception() is not None
+            was_refused = creating.exception() is not None  # the job was not created, so there is nothing to cancel
             if was_refused or await cancel():
                 raise
             video_id = creating.result().video["id"]

@@ -17,15 +17,19 @@ from deployments.jobs.db.database_url import parse_url, show_url
 from deployments.jobs.db.postgresql_engine import make_postgresql_engine
 from deployments.storage.data_folder import LOCK_FILE, claim_file, claim_folder, second_server_error, translate_folder_errors
 
-SECOND_SERVER_HINT = "give this one a `database` of its own in the api's args"
+SECOND_SERVER_HINT = "give this one a `database` of its own in the api's args"  # ends the error that a second server gets
 
 
 @contextmanager
 def claim_storage(args: ApiArgs, *, url: str) -> Iterator[None]:
-    """Lock the storage that the args name, for the server at `url`. Raises ConfigError if another server has locked any of it."""
+    """Lock the storage that `args` names. Raises ConfigError if another server has locked any of it.
+
+    `url` is this server's address. It is written into the lock files, so that a second server can say who has the lock.
+    """
     database = parse_url(args.database_url)
     with ExitStack() as held:
-        if args.database is None or args.artifacts is None:  # then the data folder holds one of them
+        # The data folder needs a lock only if the database or the artifact store is in it, which is the default for both.
+        if args.database is None or args.artifacts is None:
             held.enter_context(claim_folder(args.folder, url=url))
         if database.get_backend_name() == "sqlite":
             held.enter_context(_claim_sqlite(Path(str(database.database)).resolve(), url=url))
@@ -45,15 +49,20 @@ def _claim_sqlite(file: Path, *, url: str) -> Iterator[None]:
 
 @contextmanager
 def _claim_postgresql(database: URL) -> Iterator[None]:
+    """Lock a PostgreSQL database with an advisory lock."""
     with ExitStack() as held:
         with suppress(DBAPIError):  # a connection error is handled later, when the database is opened
             if not _lock_postgresql(database, held):
+                # `other` is the other server's URL, which an advisory lock does not record.
                 raise second_server_error(f"the job database {show_url(database)}", other="", way_out=SECOND_SERVER_HINT)
         yield
 
 
 def _release(connection: Connection) -> None:
-    """Release the lock explicitly, so that an immediate restart gets it. Closing the connection releases it only a moment later."""
+    """Release the lock explicitly, so that a server that restarts at once can get it.
+
+    Closing the connection would release the lock too, but only a moment later.
+    """
     with suppress(DBAPIError):  # the connection is lost, and the lock with it
         connection.execute(select(func.pg_advisory_unlock_all()))
         connection.rollback()

@@ -1,7 +1,10 @@
 """Fill the GPU's memory, and check how an allocation and a convolution fail then.
 
-A stage frees memory and retries only after an error that `is_out_of_memory` recognizes. If only a convolution's workspace does not fit,
-there may be no error: torch falls back to cuDNN's next engine, and caches that choice for the shape.
+The check for an allocation matters because a stage frees memory and retries only if `is_out_of_memory` recognizes the error.
+
+A convolution may not fail at all. Its cuDNN algorithm ("engine") needs scratch memory (the "workspace"). If only the
+workspace does not fit, torch silently falls back to another engine. Torch caches that choice, so convolutions of that
+shape may stay slow even when memory is free again.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -30,10 +33,11 @@ from aiprod_components.devices.out_of_memory import is_out_of_memory
 CHANNELS = 128
 FRAMES = 34
 SIDES = (256, 384)  # height and width
-NEEDED_BYTES = 5e9  # free bytes that the check needs: the input, the output, and a workspace with a copy of each
-FREE_PER_INPUT_BYTE = 1.3  # free bytes left per byte of input: enough for the output, but not for a workspace
-FREE_BYTES = 1e9  # bytes left free before the check tries to allocate twice as many
-MAX_SLOWDOWN = 1.5  # a slowdown above this factor is not measurement noise
+NEEDED_BYTES = 5e9  # the convolution check needs this much for the input, the output, and a workspace with a copy of each
+# The convolution check fills the GPU until this multiple of the input's size is free. The output then fits, but no workspace.
+FREE_PER_INPUT_BYTE = 1.3
+FREE_BYTES = 1e9  # the allocation check fills the GPU until this much is free, and then asks for twice as much
+MAX_SLOWDOWN = 1.5  # a larger slowdown cannot be measurement noise, and so shows a slow engine
 TIMING_SECONDS = 0.3  # seconds for which each convolution is timed
 
 
@@ -46,6 +50,7 @@ class AllocationFailure:
 
     @property
     def error(self) -> str | None:
+        """The message with which the check fails, or None if the error is recognized."""
         return None if self.is_recognised else f"a full GPU raises {self.words!r}, which stages do not recognize as out of memory"
 
     def __str__(self) -> str:
@@ -66,6 +71,7 @@ def _check_allocation(context: CheckContext) -> Measured:
     with _filled_gpu(leaving=FREE_BYTES):
         failure = _catch_allocation_failure(partial(torch.empty, int(2 * FREE_BYTES), dtype=torch.uint8, device="cuda"))
     if failure is None:
+        # A summary is printed after the check's name, so it begins with a verb.
         return Measured("succeeds, so the driver moves tensors to RAM, where they are slow", {"refusal": None})
     return Measured(str(failure), {"refusal": asdict(failure)}, error=failure.error)
 

@@ -26,40 +26,48 @@ from aiprod_components.errors import ConfigError, InvalidRequestError
 
 def serve(
     names: Annotated[list[str] | None, typer.Argument(metavar="[MODEL]...", help=named_models.MODEL_HELP, show_default=False)] = None,
-    config: Annotated[Path | None, typer.Option(help="The serve config: families, replicas, GPUs. [default: the miniature's]")] = None,
-    model: Annotated[str | None, typer.Option(help="Serve this family with a config made for this machine's GPUs, such as ltx2.")] = None,
-    weights: Annotated[str | None, typer.Option(help="The folder of weights for --model, or ORG/NAME on the hub.")] = None,
+    config: Annotated[
+        Path | None, typer.Option(help="The config file, which lists models, replicas and GPUs. [default: the demo model's config]")
+    ] = None,
+    model: Annotated[str | None, typer.Option(help="Serve this model, such as ltx2, with a config made for this machine's GPUs.")] = None,
+    weights: Annotated[str | None, typer.Option(help="The folder of weights for --model, or ORG/NAME on the Hugging Face Hub.")] = None,
     arg: named_models.ModelsArg = None,
     pools: AsPools = False,
     request: TypicalRequestFields = None,
     slo: LatencyGoal = None,
     save: Annotated[Path | None, typer.Option(help="Write the config that was made for the model to this file.")] = None,
     data: Annotated[Path | None, typer.Option(help="The folder of jobs, videos and keys. [default: the config's]")] = None,
-    keys: Annotated[bool, typer.Option("--keys", help="Ask every client for an API key, as is done anyway once one exists.")] = False,
+    keys: Annotated[
+        bool, typer.Option("--keys", help="Require an API key from every client. This is always on once a key exists.")
+    ] = False,
     allow_origin: Annotated[
         list[str] | None, typer.Option(metavar="URL", help="Let pages of this site call the API. Can be repeated.")
     ] = None,
-    moderation: Annotated[Path | None, typer.Option(help="A YAML file that says what checks prompts and frames.")] = None,
+    moderation: Annotated[Path | None, typer.Option(help="A YAML file that configures the moderation of prompts and frames.")] = None,
     port: Annotated[int | None, typer.Option(min=1, max=65535, help="The HTTP port. [default: the config's]")] = None,
-    host: Annotated[str, typer.Option(help="The address of HTTP and gRPC; one that other machines reach needs --keys.")] = "127.0.0.1",
+    host: Annotated[
+        str, typer.Option(help="The address to listen on, for HTTP and gRPC. An address that other machines can reach needs --keys.")
+    ] = "127.0.0.1",
     grpc_port: Annotated[
         int | None, typer.Option(min=1, max=65535, help="The gRPC port. [default: the config's; a free one with --port]")
     ] = None,
     start_timeout: Annotated[int, typer.Option(min=1, help="Seconds without progress after which the start fails.")] = START_SECONDS,
-    verbose: Annotated[bool, typer.Option("--verbose", help="Print the log of Ray and the server instead of writing a file.")] = False,
+    verbose: Annotated[
+        bool, typer.Option("--verbose", help="Print the log of Ray and the server instead of writing it to a file.")
+    ] = False,
     dashboard: Annotated[
-        bool, typer.Option("--dashboard", help="Start Ray's dashboard too, which `serve status` and `ray status` ask.")
+        bool, typer.Option("--dashboard", help="Start Ray's dashboard too. The commands `serve status` and `ray status` need it.")
     ] = False,
 ) -> None:
     """Run the server on this machine until Ctrl-C. Prints a line for each video that is made."""
-    refuse_stdout(save)
-    # The args of each model that the command names. If there are any, a config is generated for them.
+    refuse_stdout(save)  # --save must name a file
+    # The settings of each model that the command line names. If it names any, a config is generated for them.
     families = _families_to_serve(names or (), model=model, weights=weights, more=arg or (), config=config, save=save)
     if not families and (pools or request or slo is not None):
         option = first_given_option({"--pools": pools, "--request": request}) or "--slo"
         raise InvalidRequestError(f"{option} needs --model, such as --model ltx2", field="model")
-    args = _api_args(keys=keys, origins=allow_origin, data=data, moderation=moderation)
-    key_command = _key_command(config, data)
+    args = _api_args(keys=keys, origins=allow_origin, data=data, moderation=moderation)  # these override the config
+    key_command = _key_command(config, data)  # the command that creates an API key, for a hint to the user
     with ExitStack() as stack:
         if families:
             _check_data_is_free(data)

@@ -13,7 +13,10 @@ DISK_FULL_ERRNOS = (errno.ENOSPC, errno.EDQUOT)  # no space left, or quota excee
 
 @contextmanager
 def full_disk_errors(folder: Path) -> Iterator[None]:
-    """Raise StorageFullError for what torch, safetensors or Python raise on a full disk."""
+    """Raise StorageFullError if torch, safetensors or Python fail inside the `with` block because a disk is full.
+
+    `folder` is the run's folder, which the error's message names.
+    """
     try:
         yield
     except Exception as error:
@@ -26,6 +29,7 @@ def full_disk_errors(folder: Path) -> Iterator[None]:
 
 
 def _is_full_disk(error: BaseException | None) -> bool:
+    """Return whether `error`, or an earlier error in its chain, reports a full disk."""
     if error is None:
         return False
     # Compare the message text, since errors of safetensors carry no errno.

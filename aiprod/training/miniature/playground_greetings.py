@@ -1,8 +1,12 @@
-"""Generate the playground's greeting and example prompts ("ideas"), in each language of the miniature (the small bundled model).
+"""Generate the files with the playground's greeting and example prompts, in each language that the demo model knows.
 
-Run `python -m aiprod.training.miniature.playground_greetings`. The output is stored with the playground's scripts,
-because the API's process does not import the training code that has the ideas. Each language's first idea is also the
-example that warnings about a prompt recommend.
+An example prompt is called an "idea". The ideas are defined in the training code, which the API's process does not
+import. So this script writes them into the playground's static files:
+
+    python -m aiprod.training.miniature.playground_greetings
+
+A warning about a user's prompt recommends an example, which is the first idea in the user's language. The script writes
+those examples too.
 """
 
 import json
@@ -16,13 +20,17 @@ from aiprod_components.miniature import advice
 from deployments.api.playground import STATIC
 
 FOLDER = STATIC / "greetings"
-# The greeting's texts by language code. IDEAS has the example prompts by language code, and then by the idea that they express.
+# The texts "greeting" and "intro" (a sentence about what the demo model can do), by language code.
 GREETINGS: dict[str, dict[str, str]] = tomllib.loads(Path(__file__).with_suffix(".toml").read_text(encoding="utf-8"))
+# The example prompts, as IDEAS[language code][the prompt in English].
 IDEAS = read_ideas()
 
 
 def aligned_ideas(language: str) -> list[str | None]:
-    """Return a language's ideas in the order of the English ones, with None for each that it lacks. Its other ideas follow."""
+    """Return a language's ideas, so that each is at the same index as its English version.
+
+    None stands for an English idea that the language lacks. Ideas without an English version come last.
+    """
     return list((dict.fromkeys(IDEAS["en"]) | IDEAS[language]).values())
 
 
@@ -38,15 +46,14 @@ def make_files() -> dict[str, str]:
 
 
 def make_examples() -> str:
-    """Return the JSON that warnings about a prompt use: for each language an example prompt and, except for English,
-    an introduction.
-    """
+    """Return the JSON for warnings about a prompt. It has each language's example prompt and, except for English, its "intro"."""
     intros = {language: {"intro": texts["intro"]} for language, texts in GREETINGS.items() if language != "en"}
     examples = {language: intros.get(language, {}) | {"idea": ideas_of(language)[0]} for language in LANGUAGES}
     return _json(examples) + "\n"
 
 
 def _texts(language: str) -> dict[str, object]:
+    # "R" and "AL" are Unicode's classes for letters that are written from right to left.
     is_rtl = any(unicodedata.bidirectional(letter) in ("R", "AL") for letter in ideas_of(language)[0])
     return {"lang": language, "dir": "rtl" if is_rtl else "ltr", **GREETINGS.get(language, {}), "ideas": aligned_ideas(language)}
 

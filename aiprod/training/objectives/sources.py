@@ -1,6 +1,6 @@
-"""Define the protocols by which objectives get their batches.
+"""Define the protocols by which a training objective (a network with its loss) gets its batches.
 
-The user's footage is one source (`pretrain/sources.py`), and the miniature's synthetic scenes are another.
+One implementation reads the user's clips (`pretrain/sources.py`). Another renders the synthetic scenes of the demo model.
 """
 
 import random
@@ -23,7 +23,10 @@ class Source(Protocol[T_co]):
     """Gives an objective its batches."""
 
     def draw(self, number: int, rng: random.Random) -> T_co:
-        """Return the batch with this number. It depends only on the number and `rng`, so a resumed run draws the same batches."""
+        """Return the training batch with this number.
+
+        The batch depends only on `number` and `rng`, so a resumed run draws the same batches.
+        """
         ...
 
     def held_out(self) -> Sequence[T_co]:
@@ -33,7 +36,7 @@ class Source(Protocol[T_co]):
 
 @runtime_checkable
 class NamingSource(Protocol):
-    """Names the files of a batch, for warnings."""
+    """A source that can also say which clips are in a batch, so that a warning about the batch can name them."""
 
     def name_clips(self, number: int, rng: random.Random) -> tuple[str, ...]:
         """Return the names of the clips in the batch that `draw` returns for the same arguments, without reading the clips."""
@@ -41,14 +44,14 @@ class NamingSource(Protocol):
 
 
 class Pair(NamedTuple):
-    """Holds the latents of the same clips at a low and at a high size or frame rate."""
+    """Holds the latents of the same clips twice: at a low and at a high resolution, or at a low and at a high frame rate."""
 
     low: Float[Tensor, "B C t h w"]
     high: Float[Tensor, "B C T H W"]
 
 
 class Clips(Protocol):
-    """Provides a batch of encoded clips of one shape, for a backbone."""
+    """Provides a batch of encoded clips, for training the denoiser's transformer. All clips have the shape `video`."""
 
     @property
     def video(self) -> VideoShape: ...

@@ -1,6 +1,7 @@
 """List the supported diffusers models in the table `KINDS`, with the facts that their configs do not state.
 
-To add a model like a known one, add a row to `KINDS`, and a case to `tiny_diffusers.py` and `true_sizes.py` in `testbed/models`.
+To add a model that resembles a supported one, add a row to `KINDS`. For the tests, also add the model to
+`tiny_diffusers.py` and `true_sizes.py` in `testbed/models`.
 """
 
 from collections.abc import Mapping
@@ -24,14 +25,15 @@ MAX_480P_PIXELS = 640 * 960  # a frame with more pixels than this counts as 720p
 class Pipeline:
     """A diffusers pipeline class, its LoRA loader class (None if it has none), and the default arguments of its `__call__`.
 
-    These facts are copied from diffusers, whose import takes seconds and loads torch. A test compares them with the
-    real class.
+    These facts are copied here, because importing diffusers takes seconds and loads torch. A test compares them with
+    the real class.
     """
 
     name: str
     lora_loader: str | None
     call: Values  # default arguments, by name
-    template_tokens: int = 0  # max tokens of its chat template before the prompt, which count towards `max_sequence_length`
+    # The max number of tokens that the pipeline's chat template puts before the prompt. They count towards `max_sequence_length`.
+    template_tokens: int = 0
 
 
 @dataclass(frozen=True)
@@ -40,21 +42,22 @@ class ModelKind:
 
     pipeline: Pipeline
     title: str
-    licence: str  # used if the folder names none
+    licence: str  # used if the model's folder names no licence
     grid: LatentGrid  # how many frames and pixels one transformer token covers
     max_pixels: int  # per frame, from the largest size that the model is published for
-    # Size in FP8 as a fraction of BF16, for text encoders and for transformers; some layers are not quantized.
+    # The size of the weights in FP8, as a fraction of their size in BF16: (text encoders, transformers).
+    # It can exceed 0.5, because some layers are not quantized.
     in_float8: tuple[float, float]
     max_frames: int = 1
     min_frames: int = 1
     min_steps: int = 1
-    frame_rate: float = 24.0  # frame rate of its training videos
-    source: str = "the defaults of its pipeline in diffusers"  # where its default settings come from
+    frame_rate: float = 24.0  # the frame rate of the videos that the model was trained on
+    source: str = "the defaults of its pipeline in diffusers"  # says in words where the model's default settings come from
     defaults: Values = field(default_factory=dict[str, Any])  # overrides of the pipeline's default arguments
     settings: Values = field(default_factory=dict[str, Any])  # defaults of request fields that are not arguments of the pipeline
-    # Three flow shifts: the one published for 480p, the one published for 720p, and the one that diffusers'
-    # conversion script writes into the scheduler's config. If a folder has the third, a published shift replaces it.
-    # Any other shift in a folder is kept.
+    # Three flow shifts: (published for 480p, published for 720p, written by diffusers' conversion script).
+    # If the folder's scheduler config has the script's value, the published shift for the video's size is used instead.
+    # Any other value in the config is kept.
     shifts: tuple[float, float, float] | None = None
     # Config values that distinguish this row from others of its class: keys of model_index.json, or PART.KEY for a part's config.
     config_values: Values = field(default_factory=dict[str, Any])

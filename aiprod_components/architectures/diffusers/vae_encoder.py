@@ -28,17 +28,19 @@ from aiprod_components.stages.base import Progress
 from aiprod_components.tensors import TensorTree
 from aiprod_components.values import Footage, InputImage, VideoShape
 
-GREY = 128  # the pixel value that Wan VACE, the video editing model, reads as unknown
-WHITE = 255  # the mask value of pixels that VACE generates
-MIN_REFERENCE_SIDE = 16  # min side of a reference image in pixels, since VACE rounds it down to whole latents
+# Wan VACE is a video editing model. It takes a video, a mask of the pixels to generate, and reference images.
+GREY = 128  # the pixel value that VACE reads as "unknown"
+WHITE = 255  # the mask value of the pixels that VACE generates
+MIN_REFERENCE_SIDE = 16  # in pixels; VACE rounds a reference image's sides down to whole latents, which must not give 0
 
 
 @dataclass(frozen=True)
 class PreparedMedia:
-    """A call whose input files have been read. Only VACE uses more than the first and the last image.
+    """A call whose input files have been read.
 
-    `frames` and `masks` are empty, or have one uint8 tensor per video frame; a still image repeats the same tensor. `references` are
-    preprocessed by the pipeline's video processor.
+    `first` and `last` are the images for the video's first and last frame. The other media are only for VACE:
+    - `frames` and `masks` are empty, or have one uint8 tensor per video frame. For a still image, one tensor is repeated.
+    - `references` are the reference images, preprocessed by the pipeline's video processor.
     """
 
     call: EncodeFirstFrame
@@ -57,6 +59,7 @@ class DiffusersVAEEncoder:
 
         def place(network: Any) -> Any:
             """Move a network to the device. Wan's VAE first gets our faster encoder, and drops its unused decoder."""
+            # The option `reference` has nothing to do with reference images. It asks for diffusers' unchanged networks.
             if type(network).__name__ == WAN_VAE and not family.options.reference:
                 network.wan_encoder = WanEncoder(network)
                 network.encode = network.wan_encoder.forward
@@ -67,6 +70,7 @@ class DiffusersVAEEncoder:
         self._vae = parts["vae"]
         self._processor = VideoProcessor(vae_scale_factor=spatial_compression_of(self._vae))
         self._wan: WanEncoder | None = getattr(self._vae, "wan_encoder", None)
+        # The model's diffusers pipeline, with only the parts that this stage has loaded.
         self._pipeline = PartialPipeline(family, parts, device=device)
         self._family = family
         self._device = device

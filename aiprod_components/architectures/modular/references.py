@@ -1,6 +1,7 @@
-"""Work out how a model reads a request's reference images, videos and audio, count their tokens, and check its limits.
+"""Work out at which size a model reads a request's reference media, count their tokens, and check the model's limits.
 
-This needs no torch, since requests are validated and priced with it.
+References are images, videos and audio that a request sends for the model to draw on. This module does not import torch,
+because the API's process uses it to validate and price requests.
 """
 
 import math
@@ -13,27 +14,28 @@ from aiprod_components.media.audio import probe_audio
 from aiprod_components.media.footage import probe_footage
 from aiprod_components.values import Footage, InputAudio, LatentGrid, VideoShape
 
-# The request fields.
+# The names of the request's fields that carry references.
 IMAGES_FIELD = "reference_images"
 VIDEOS_FIELD = "reference_videos"
 AUDIOS_FIELD = "reference_sounds"
-USUAL_ASPECT = 114 / 64  # the aspect ratio of a 16:9 image after rounding to whole tokens
+USUAL_ASPECT = 114 / 64  # the aspect ratio of a 16:9 image, after its sides are rounded to whole tokens
 MERGED_FRAMES = 2  # consecutive frames that the text encoder merges into one set of tokens
 
 
 @dataclass(frozen=True, kw_only=True)
 class ReferenceRules:
-    """How a model takes references. The model folder's index file may override the two `canvas_*` fields.
+    """A model's rules for references.
 
     - `max_by_field`, `max_total`: how many references a request may have, in each field and in total.
     - `max_aspect_ratio`: the max ratio between the sides of an image or a video.
-    - `image_tokens`: the tokens that a 16:9 image takes, in the text encoder and again in the VAE. A squarer image
-      counts the same, and a more elongated one counts more.
-    - `canvas_short_edge`, `canvas_max_pixels`: a reference video is scaled so that its short side has this length, or
-      further down until a frame has at most that many pixels.
-    - `encoder_frame_stride`: the text encoder sees one in this many frames.
-    - `trained_seconds`: the lengths that the model's makers support: the min of one video or audio clip, and the max
-      of all videos together, or of all audio clips together.
+    - `image_tokens`: the number of tokens that the text encoder makes of a 16:9 image. The VAE makes as many again.
+      A squarer image counts the same, and a more elongated image counts more.
+    - `canvas_short_edge`, `canvas_max_pixels`: a reference video is scaled until its short side is `canvas_short_edge`
+      pixels long. If a frame then has more than `canvas_max_pixels` pixels, the video is scaled down to that limit.
+    - `encoder_frame_stride`: the text encoder sees one in this many frames of a video.
+    - `sample_rate`: the rate at which audio is read, in Hz.
+    - `trained_seconds`: the (min, max) lengths that the model's makers support. The min applies to each video or audio
+      clip. The max applies to all videos together, and separately to all audio clips together.
     """
 
     max_by_field: Mapping[str, int]
@@ -47,6 +49,7 @@ class ReferenceRules:
     trained_seconds: tuple[float, float]
 
     def with_settings(self, settings: Mapping[str, float]) -> "ReferenceRules":
+        """Return these rules with the `canvas_*` values from `settings`, which come from the model folder's index file."""
         return replace(self, **{name: int(settings[name]) for name in ("canvas_short_edge", "canvas_max_pixels") if name in settings})
 
 
@@ -54,7 +57,7 @@ class ReferenceRules:
 class References:
     """The references of one request. Reference videos and audio are cut to the length of the output video."""
 
-    images: Images  # all media of the request, videos and audio included
+    images: Images  # despite its name, this has all of the request's media, including videos and audio
     rules: ReferenceRules
     grid: LatentGrid
 

@@ -1,7 +1,8 @@
 """Strip the metadata from an image file, and extract its orientation and colour profile.
 
-Decoders reject a whole file if they cannot parse its metadata, so they get the file without any. Metadata that is damaged
-is ignored here. This runs in the sandbox, like `image_decoder.py`.
+Image decoders reject a whole file if they cannot parse its metadata. So the decoder gets the file without metadata, and
+this module reads the metadata itself, ignoring whatever is damaged. Uploads are not trusted, so this module runs in the
+sandbox, a child process without rights.
 """
 
 import io
@@ -17,23 +18,23 @@ from aiprod_components.media.readers.boxes import find_boxes, walk_boxes
 from aiprod_components.media.readers.colour_tags import profile_of
 from aiprod_components.media.readers.jpeg_segments import JPEG_START, SCAN, walk_segments
 
-MAX_INFLATED = 16_000_000  # max bytes of a decompressed profile or text; a JPEG can hold no larger profile
+# The max bytes that a compressed colour profile or text may expand to. A JPEG cannot hold a larger profile either.
+MAX_INFLATED = 16_000_000
 XMP_ORIENTATION = re.compile(rb'tiff:Orientation(?:="|>)([1-8])')
 UPRIGHT = 1  # the EXIF orientation that needs no rotation
 
-# PNG: the signature, the types of the chunks that the decoder needs, the final chunk, and the chunks that are read
-# here.
-PNG_START = b"\x89PNG\r\n\x1a\n"
-PNG_PIXELS = (b"IHDR", b"PLTE", b"tRNS", b"IDAT")
-PNG_END = b"\0\0\0\0IEND\xaeB`\x82"
-PNG_METADATA = (b"eXIf", b"cICP", b"iCCP", b"acTL")
-PNG_TEXTS = (b"tEXt", b"zTXt", b"iTXt")
-# Keywords of text chunks; ImageMagick writes EXIF under the second, in hexadecimal.
+PNG_START = b"\x89PNG\r\n\x1a\n"  # the file's signature
+PNG_PIXELS = (b"IHDR", b"PLTE", b"tRNS", b"IDAT")  # the types of the chunks that the decoder needs
+PNG_END = b"\0\0\0\0IEND\xaeB`\x82"  # the whole final chunk
+PNG_METADATA = (b"eXIf", b"cICP", b"iCCP", b"acTL")  # the chunks for EXIF, colour space, ICC profile and animation
+PNG_TEXTS = (b"tEXt", b"zTXt", b"iTXt")  # the text chunks; each begins with a keyword
+# The keywords of the text chunks that are read here.
 XMP_TEXT = b"XML:com.adobe.xmp"
-EXIF_TEXT = b"Raw profile type exif"
+EXIF_TEXT = b"Raw profile type exif"  # ImageMagick writes EXIF under this keyword, in hexadecimal
 
 JPEG_METADATA = (*range(0xE0, 0xF0), 0xFE)  # markers of the APPn segments and of a comment
 JPEG_COLOUR_MODEL = re.compile(rb"JFIF\0.{9}|Adobe.{7}", re.DOTALL)  # the two APPn segments that the decoder needs
+# The prefixes of the APPn segments that are read here.
 JPEG_EXIF = b"Exif\0\0"
 JPEG_XMP = b"http://ns.adobe.com/xap/1.0/\0"
 JPEG_PROFILE = b"ICC_PROFILE\0"
@@ -42,9 +43,10 @@ WEBP_START = re.compile(rb"RIFF.{4}WEBP", re.DOTALL)
 WEBP_METADATA = (b"EXIF", b"XMP ", b"ICCP")
 
 HEIF_START = re.compile(rb".{4}ftyp", re.DOTALL)  # AVIF too
-# Types of the items that are hidden from the decoder; the orientation is not an item, and stays.
+# A HEIF file stores EXIF and XMP ("mime") as items of these types, which are hidden from the decoder. The orientation
+# is not stored as an item, so the decoder still sees it.
 HEIF_METADATA = (b"Exif", b"mime")
-VERSION_BYTES = 4  # size of the version and flags with which the content of many boxes begins
+VERSION_BYTES = 4  # a HEIF file consists of "boxes", and many boxes begin with this many bytes of version and flags
 
 
 class Metadata(NamedTuple):
@@ -57,7 +59,8 @@ class Metadata(NamedTuple):
 
 
 def split_metadata(data: bytes) -> tuple[bytes, Metadata]:
-    """Return a file that has only the pixels, and its metadata. A file of another format stays as it is."""
+    """Return the image file without its metadata, and the metadata. A file of an unknown format is returned unchanged."""
+    # SPLITTERS pairs the first bytes of each format with the function that splits such a file.
     split = next((split for start, split in SPLITTERS if start.match(data)), None)
     return (data, Metadata()) if split is None else split(data)
 

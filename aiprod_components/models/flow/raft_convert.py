@@ -1,4 +1,4 @@
-"""Read torchvision's weights of RAFT, and convert them into the files that a family loads."""
+"""Convert torchvision's weights of RAFT, an optical flow network, into the files that the stage `optical_flow` loads."""
 
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -27,7 +27,8 @@ def convert_raft(source: Path, folder: Path) -> str:
     folder.mkdir(exist_ok=True)
     with TemporaryDirectory() as temporary:
         save_model(network, Path(temporary) / "raft")
-        # The config first, because a family counts the network as present once its weights exist.
+        # Sorting puts raft.json before raft.safetensors. The config must be written first, because a family counts the
+        # network as present as soon as its weights exist.
         for file in sorted(Path(temporary).iterdir()):
             write_file(folder / file.name, file.read_bytes())
     return size
@@ -45,7 +46,7 @@ def read_raft(source: Path) -> tuple[str, RAFT]:
 
 
 def _network_of(weights: dict[str, Tensor], source: Path) -> tuple[str, RAFT]:
-    """Return the size and the empty network whose parameter names and shapes match these weights."""
+    """Find the RAFT whose parameter names and shapes match `weights`. Return its size, and that network with no weights loaded."""
     given = {name: tuple(tensor.shape) for name, tensor in weights.items()}
     for size, config in RAFT_CONFIGS.items():
         network = RAFT(config)

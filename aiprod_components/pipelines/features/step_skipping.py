@@ -1,4 +1,9 @@
-"""Add step skipping (MagCache) to a plan for `acceleration: regular`, and warn if nothing can be skipped."""
+"""Add step skipping (MagCache) to the plan of a request with `acceleration: regular`, and warn if nothing can be skipped.
+
+A skipped forward pass does not run the transformer's blocks. It reuses their residual (output minus input) from an
+earlier step. A calibrated table (`Magnitudes`) says how much the residual changes at each step, and so which passes can
+be skipped.
+"""
 
 from dataclasses import replace
 from typing import Any
@@ -10,21 +15,21 @@ from aiprod_components.families.base import Family
 from aiprod_components.families.magnitudes import Magnitudes, find_table
 from aiprod_components.plan import Call, Plan, parts_of
 
-# The samplers that allow skipping. They evaluate the network once per step, and add no new noise, which would
-# invalidate a stored residual. None stands for a model's own sampler.
+# The samplers that allow skipping. They evaluate the network once per step, and they add no new noise. New noise would
+# invalidate the stored residual. None means that the call uses the model's default sampler.
 SAMPLERS = (None, "unipc", "euler", "dpmpp_2m", "gradient_estimation")
 
 
 def with_skips(plan: Plan, family: Family) -> Plan:
-    """Return the plan with the forward passes of stage 1 marked that the family's MagCache tables allow it to skip."""
+    """Return a copy of the plan in which the sampling calls of stage 1 list the forward passes to skip."""
     return replace(plan, steps=tuple(replace(step, call=_with_best_skips(step.call, family)) for step in plan.steps))
 
 
 def _with_best_skips(call: Call[Any], family: Family) -> Call[Any]:
-    """Return a sampling call with the skips of the best table, or any call unchanged if nothing can be skipped."""
+    """Return the call with the skips that the best-matching table allows, or unchanged if nothing can be skipped."""
     if not isinstance(call, Denoise | Sample) or skipping_error(call, family):
         return call
-    guided = guided_steps(call, family)
+    guided = guided_steps(call, family)  # for each sampler step, whether it has an unconditional pass
     table = find_table(_tables_for(call, family), steps=len(guided), is_guided=any(guided))
     if table is None:
         return call
@@ -33,12 +38,13 @@ def _with_best_skips(call: Call[Any], family: Family) -> Call[Any]:
 
 
 def _tables_for(call: Denoise | Sample, family: Family) -> tuple[Magnitudes, ...]:
-    """Return the tables that may apply: the operator's first, then those that come with AIPROD."""
+    """Return the tables that may apply: first those that the operator has calibrated, then those that come with AIPROD."""
     return (*family.magnitudes, *family.shipped_magnitudes(call))
 
 
 def choose_skips(call: Denoise | Sample, family: Family, table: Magnitudes) -> Skips:
-    """Return the passes of a call that a table lets it skip."""
+    """Return the passes that `table` allows the call to skip."""
+    # Some models switch to a second transformer during sampling. This is the step at which they switch.
     second_from = family.first_transformer_steps(call) if isinstance(call, Sample) else None
     skips = table.choose_skips(guided_steps(call, family), second_from=second_from)
     # A model that computes both guidance passes as rows of one batch can only skip them together.

@@ -1,6 +1,7 @@
-"""Hold what HTTP and gRPC share in one Serve proxy: the admission queues, the downloads, and the calls to the ingresses.
+"""Hold the state of "the front", which is this project's layer inside Serve's proxy.
 
-"The front" is this project's layer inside Serve's proxy. It sees each request before an ingress does.
+The front sees each request before an ingress does. Its admission control queues requests fairly by tenant, and refuses
+a flood. The front also sends large downloads. HTTP and gRPC share one `Front` in each proxy.
 """
 
 import asyncio
@@ -26,22 +27,24 @@ from deployments.service.file_ranges import FileRange
 ANONYMOUS = "no valid key"
 LINK_VIEWERS = "signed links"
 PREFLIGHTS = "preflights"
-KEYLESS_TENANTS = (ANONYMOUS, "tenant local")  # the only tenants of a server without API keys
-READ_SECONDS = 30.0  # timeout for reading one part of a file
-REPORT_SECONDS = 1.0  # interval at which refused requests are reported to an ingress
+# The only tenants of a server without API keys. Such a server assigns its requests to a tenant that is named "local".
+KEYLESS_TENANTS = (ANONYMOUS, "tenant local")
+READ_SECONDS = 30.0  # timeout for an ingress to read one part of a file that is being downloaded
+REPORT_SECONDS = 1.0  # how often the counts of refused requests are sent to an ingress, which keeps the metrics
 
 
 class Front:
     """Admits requests and sends files for one proxy.
 
-    The function `ingress` returns a handle to the ingresses. `requests` is the admission queue of ordinary requests.
-    `probes` is a separate queue for health checks, in which each pair of client address and endpoint counts as a tenant.
+    `ingress` is a function that returns a Serve handle to the ingress deployment.
+    `requests` is the admission queue of ordinary requests. `probes` is a separate queue for health checks. There, each
+    pair of a client's address and an endpoint is treated as one tenant.
     """
 
     def __init__(self, ingress: Callable[[], Awaitable[Any]]) -> None:
         self._ingress = ingress
         self._tenants = TenantCache(self._find_tenants)
-        self._refused = Counter[str]()
+        self._refused = Counter[str]()  # the refused requests that no ingress has been told of yet, by protocol
         self._reporting: asyncio.Task[None] | None = None
         self.requests = Admission()
         self.probes = Admission()
@@ -53,9 +56,10 @@ class Front:
         return ANONYMOUS if tenant is None else f"tenant {tenant}"
 
     def count_refusal(self, protocol: str) -> None:
-        """Count a refusal in the metrics of an ingress, a moment later."""
+        """Count a refused request. A background task adds the count to an ingress's metrics a moment later."""
         self._refused[protocol] += 1
         if self._reporting is None or self._reporting.done():
+            # The task outlives this request, so it gets an empty context instead of the request's context variables.
             self._reporting = asyncio.create_task(self._report_refusals(), context=Context())
 
     async def _report_refusals(self) -> None:

@@ -1,4 +1,7 @@
-"""Define the HTTP routes that send a job's files, stream and events, and the route that signs links to them."""
+"""Define the HTTP routes that send a job's files, video stream and events.
+
+One more route signs links to them. A signed link carries a token, and works without an API key.
+"""
 
 from typing import Annotated, Literal
 
@@ -23,7 +26,7 @@ from deployments.service.parsing.body import drop_blanks
 from deployments.service.videos import VideoService
 
 EVENT_STREAM_TYPE = "text/event-stream"
-# The OpenAPI schema of one server-sent event.
+# The OpenAPI schema of one server-sent event. A LinkedVideo is a Video with fewer fields, for a client with a signed link.
 EVENT_SCHEMA = {
     "type": "object",
     "description": (
@@ -42,24 +45,26 @@ class ContentRoutes:
         self._service = service
 
     def routes(self) -> list[Route]:
-        whole = openapi_responses(FILE_CONTENT, 404, 409, 416)
+        # The variables here describe the routes in the OpenAPI document. The numbers are the statuses of possible errors.
+        file_responses = openapi_responses(FILE_CONTENT, 404, 409, 416)
         content = {
-            **whole,
-            206: {**whole[200], "description": "The requested range."},
+            **file_responses,
+            206: {**file_responses[200], "description": "The requested range."},
             302: {"description": "Redirect to the file in the artifact bucket."},
             304: {"description": "Not modified: the client's copy (`if-none-match`) is current."},
         }
-        events = openapi_responses({EVENT_STREAM_TYPE: EVENT_SCHEMA}, 404)
-        token = {"parameters": [TOKEN_PARAMETER]}
-        links = openapi_responses({JSON: schema_ref("VideoLinks")}, *BODY_ERRORS, 404)
-        lifetime = openapi_body("LinkFields", required=False)
-        upload = openapi_responses({"application/octet-stream": BINARY_SCHEMA}, 404, 409)
+        event_responses = openapi_responses({EVENT_STREAM_TYPE: EVENT_SCHEMA}, 404)
+        token_parameter = {"parameters": [TOKEN_PARAMETER]}
+        link_responses = openapi_responses({JSON: schema_ref("VideoLinks")}, *BODY_ERRORS, 404)
+        link_body = openapi_body("LinkFields", required=False)
+        upload_responses = openapi_responses({"application/octet-stream": BINARY_SCHEMA}, 404, 409)
+        # READ is the scope that an API key needs. After it come the route's responses, and its parameters or body.
         return [
-            Route("GET", "/v1/videos/{video_id}/content", self.download_video, READ, content, token),
-            Route("GET", "/v1/videos/{video_id}/stream", self.stream_video, READ, whole, token),
-            Route("GET", "/v1/videos/{video_id}/events", self.watch_video, READ, events, token),
-            Route("GET", "/v1/videos/{video_id}/uploads/{name}", self.download_upload, READ, upload),
-            Route("POST", "/v1/videos/{video_id}/links", self.create_links, READ, links, lifetime),
+            Route("GET", "/v1/videos/{video_id}/content", self.download_video, READ, content, token_parameter),
+            Route("GET", "/v1/videos/{video_id}/stream", self.stream_video, READ, file_responses, token_parameter),
+            Route("GET", "/v1/videos/{video_id}/events", self.watch_video, READ, event_responses, token_parameter),
+            Route("GET", "/v1/videos/{video_id}/uploads/{name}", self.download_upload, READ, upload_responses),
+            Route("POST", "/v1/videos/{video_id}/links", self.create_links, READ, link_responses, link_body),
         ]
 
     async def create_links(self, request: Request, caller: Authorized, video_id: VideoId) -> Response:

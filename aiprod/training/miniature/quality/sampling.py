@@ -1,6 +1,7 @@
-"""Compare samplers, schedulers, guidance and languages on the miniature, with held-out prompts.
+"""Compare samplers, schedulers, kinds of guidance and prompt languages on the demo model (the miniature).
 
-Only stage 1 runs, at half resolution; its result is called a draft. Prompts and initial noise are the same for every setup.
+Only stage 1 runs, which makes a draft at half resolution. Every compared setup gets the same held-out prompts and the
+same initial noise.
 """
 
 from dataclasses import dataclass, replace
@@ -28,16 +29,17 @@ from aiprod_components.media.frames import to_bytes
 
 DRAFT_SIZE = SIZE // 2
 BATCH = 12  # drafts per batch
-# Many steps of a second-order sampler stand for the exact solution, with which the other setups are compared.
+# The reference is a second-order sampler with many steps. Its result counts as the exact solution, against which the
+# error of other setups is measured.
 REFERENCE_SAMPLER, REFERENCE_STEPS = "heun", 100
 GUIDED_STEPS = 30  # sampler steps when kinds of guidance are compared
 SCHEDULED_STEPS = (10, 30)  # sampler steps when schedulers are compared
 CALL_BUDGETS = (12, 20, 40, 80)  # samplers are compared at these numbers of network calls per draft, including those for guidance
 STOCHASTIC_SAMPLERS = ("euler_ancestral",)  # these samplers add noise, so they do not converge to the reference
-# Spatio-temporal guidance (STG), which skips a block; skipping the miniature's first block works best.
+# Spatio-temporal guidance (STG) steers away from a pass that skips a block. Skipping the miniature's first block works best.
 STG_GUIDANCE = Guidance(stg_scale=1.0, stg_blocks=(0,))
-# Adaptive projected guidance (APG) with its authors' parameters: no component along the prediction, and negative
-# momentum. For scale, the difference that `threshold` limits is about 0.1 to 0.4 at high noise.
+# Adaptive projected guidance (APG) with its authors' parameters: no component along the prediction, and negative momentum.
+# `threshold` limits the RMS of the conditional minus the unconditional prediction, which is about 0.1 to 0.4 at high noise.
 PROJECTION = Projection(parallel=0.0, threshold=0.05, momentum=-0.5)
 # The kinds of guidance that are compared, by their name in the report.
 GUIDERS = {
@@ -51,7 +53,10 @@ GUIDERS = {
     "CFG 6": Guidance(6.0),
     "APG 6": Guidance(6.0, projection=PROJECTION),
 }
-SCORES = ("attributes_legible", "attributes_right", "all_right")  # the metrics of `summarize` that the tables show
+# The metrics that the result tables show. A judge checks each attribute that a prompt names, such as the object's colour.
+# "attributes_right" is the fraction of attributes that match, where a blurred or distorted video matches none.
+# "attributes_legible" is that fraction without this penalty. "all_right" is the fraction of videos without any mistake.
+SCORES = ("attributes_legible", "attributes_right", "all_right")
 
 
 @dataclass(frozen=True)
