@@ -38,14 +38,15 @@ async def download(connection: Connection, request: Request, target: Target | No
                         async for chunk in connection.chunks(response):
                             await connection.backend.run_blocking(file.write, chunk)
                             part.size += len(chunk)
+                        # The bytes are returned only for a download into memory. Otherwise they are in the caller's target.
                         data = file.getvalue() if isinstance(file, io.BytesIO) and target is None else b""
                         return Content(part.media_type, part.size, data)
                     error = error_of(response)
             except NoAnswerError as no_answer:
-                response = None
+                response = None  # even if a response had begun: `delay` must see only error responses
                 error = no_answer
             failures = 0 if part.size > size_before else failures + 1  # an attempt that brought new bytes resets the count
-            delay = connection.retries.delay(failures, response)
+            delay = connection.retries.delay(failures, response)  # None means: give up
             if delay is None:
                 raise error
             await connection.backend.sleep(delay)

@@ -1,8 +1,9 @@
 """Derive stage times (times.yaml) from the timings of finished videos, so that simulations match a real server.
 
-Videos that ran alone had all cores and never waited. They give the time of each step, the time of each "hop"
-(sending a call to its stage), and a job's overhead outside its steps. Videos that overlapped give the contention:
-how much stages slow down when they share cores.
+The finished videos are used in two ways. A video that ran alone on the server shared no CPU cores and waited for no
+other video. Such videos give the time of each step, the time of each "hop" (sending a call to its stage), and a job's
+overhead outside its steps. Videos that ran at the same time give the contention: how much stages slow down when they
+share cores.
 """
 
 from collections import defaultdict
@@ -32,13 +33,15 @@ from deployments.service.parsing.body import Body
 from deployments.service.parsing.request_reader import RequestReader
 
 COMPLETED = "completed"  # the status of a finished video in the API
-# How a job's measured overhead is split. What these two fractions leave passes after the job's end.
-BEFORE_CLAIM_FRACTION = 0.25  # passes before a dispatcher can claim the job
-IN_SLOT_FRACTION = 0.4  # passes while the job occupies one of the dispatcher's slots
-# The contention exponent (`times.Contention`) is found by bisection between 0 and MAX_EXPONENT, in BISECTION_STEPS steps.
+# Only the total of a job's overhead is measured. The simulation splits that total into three parts, by fixed fractions.
+# The third part is the remainder: the time from the job's end until the client knows.
+BEFORE_CLAIM_FRACTION = 0.25  # the time until a dispatcher can claim the job
+IN_SLOT_FRACTION = 0.4  # the time in which the job is claimed, and so counts against the limit on running jobs
+# Contention is modelled by one exponent (`times.Contention`); a larger exponent means more slowdown.
+# The exponent is found by bisection between 0 and MAX_EXPONENT, in BISECTION_STEPS steps.
 MAX_EXPONENT = 4.0
 BISECTION_STEPS = 12
-# If even MAX_EXPONENT slows the steps by less than this factor, too few of them overlapped to fit an exponent.
+# If even MAX_EXPONENT slows the simulated steps by less than this factor, too few steps overlapped to fit an exponent.
 MIN_SLOWDOWN = 1.05
 
 
@@ -56,7 +59,7 @@ class Receipt(BaseModel):
 class Row(BaseModel):
     """A request of a load test, which arrived `at` seconds after the start."""
 
-    class_name: str = Field(alias="class")
+    class_name: str = Field(alias="class")  # the kind of request, as the load test names it
     at: FiniteFloat
     latency: FiniteFloat  # seconds
     status: str
@@ -72,7 +75,7 @@ class LoadTest(BaseModel):
 
 @dataclass(frozen=True)
 class Calibration:
-    """Measured times, the number of videos used for them, and the number of skipped ones."""
+    """Holds the measured times, and how many videos were `used` for them or `skipped`."""
 
     times: Times
     used: int

@@ -1,9 +1,9 @@
-"""Provide the configs of the catalogue's models from a file inside AIPROD, so that planning works without the Hugging Face hub.
+"""Provide the config files of well-known models, such as `wan2.2-5b`, so that planning works without the Hugging Face hub.
 
-The configs have each network's published size, stand-in tokenizers and no weights, so they serve only to estimate
-memory and time.
+AIPROD ships these configs in `shipped_configs.jsonl`, which `python -m testbed.instruments.shipped_configs` writes.
 They are unpacked into a temporary folder that has the layout of the hub's cache.
-`python -m testbed.instruments.shipped_configs` writes the file.
+The configs give each network's real size. But the tokenizers are stand-ins and there are no weights, so the configs
+serve only to estimate memory and time.
 """
 
 import json
@@ -17,19 +17,20 @@ from typing import Any
 from aiprod_components.files.digests import only_planning
 from aiprod_components.hub.repositories import FALLBACK, SAFETENSORS_SUFFIX, HubName, cache_of
 
-# Each line holds one file's content, and the paths at which each repository has that file.
+# Each line holds the "content" of one config file. Several repositories may have the same file, so the line's "paths"
+# lists the file's paths by repository.
 FILE = Path(__file__).with_suffix(".jsonl")
 NO_COMMIT = "0" * 40  # stands in for the commit hash of a shipped repository
 
 
 @dataclass(frozen=True, kw_only=True)
 class ShippedName(HubName):
-    """Names a repository whose configs are unpacked in the temporary `folder`, and never in the hub's real cache."""
+    """A repository whose files come from the shipped configs. They are in the temporary `folder`, never in the hub's real cache."""
 
     folder: Path
 
     def __str__(self) -> str:
-        """Leave out the commit, so that a saved config names the published model."""
+        """Leave out the stand-in commit, so that a config file that is saved with this name refers to the real model."""
         return str(PurePosixPath(self.repository, self.path))
 
     @property
@@ -44,14 +45,14 @@ class ShippedName(HubName):
 
 @dataclass
 class ShippedConfigs:
-    """Unpacks shipped configs into `folder` on demand, and warns at the first use."""
+    """Unpacks shipped configs into `folder` on demand. At the first use, it calls `warn` to tell the user."""
 
     folder: Path
     warn: Callable[[str], None]
     is_used: bool = False
 
     def find(self, repository: str, path: str) -> HubName | None:
-        """Unpack a repository's configs, and return the name for `path` within it, or None if that is not shipped."""
+        """Unpack a repository's configs. Return a `HubName` for `path` in that repository, or None if the path is not shipped."""
         name = ShippedName(repository, NO_COMMIT, path, folder=self.folder)
         if not name.root.is_dir():
             for entry in map(json.loads, FILE.read_text(encoding="utf-8").splitlines()):

@@ -1,10 +1,13 @@
 """Explain why some networks cannot be trained on real footage: they need labels that only synthetic scenes have."""
 
-# For each such network or LoRA (a "part" of a model): the labels that it needs, and what to do instead. Each text
-# continues the sentence in `missing_labels_error`.
+# The parts of a model (networks or LoRAs) that need such labels. Each text continues the sentence in `missing_labels_error`.
+# Before its semicolon it names the missing labels, and after the semicolon it says what to use instead.
 NEEDED_LABELS = {
+    # The optical-flow estimator.
     "raft": "the true motion of every pixel; the shipped network serves every model, and so do torchvision's (flow_estimator)",
+    # The reward model, which scores drafts.
     "reward": "a verdict on each draft; without it the denoiser's own error chooses between drafts",
+    # The LoRAs that all camera moves share, for stage 1 and for stage 2. They learn to draw patterned backgrounds.
     "patterns": "the true move of the camera; --part cameras trains the moves of a new model on moving crops",
     "patterns_refiner": "the true move of the camera; --part cameras trains the moves of a new model on moving crops",
     "text_encoder": "the attributes that each caption states; a new model learns its projection and terms with the denoiser instead",

@@ -1,4 +1,4 @@
-"""Compute block-sparse attention: each block of queries attends to selected blocks of keys, which differ by head.
+"""Compute block-sparse attention: each block of queries attends only to selected blocks of keys. Each head has its own selection.
 
 PyTorch's FlexAttention can do this only when compiled, which would delay a request. Uncompiled, it ignores the selection of blocks.
 """
@@ -15,13 +15,14 @@ from aiprod_components.kernels.fused import DrawRandom, fused
 
 Heads = Float[Tensor, "B N H D"]  # batch x tokens x heads x head width
 
-KEY_BLOCK = 64  # the size of a key block; a block with fewer keys is padded
+KEY_BLOCK = 64  # keys per key block; a block with fewer keys is padded
 HEAD_WIDTH = 128  # head width of the trial inputs, as in Wan
 
 
-# The `_*_trial` functions build the arguments on which the Triton kernel is checked against `attend_blocks` (see
-# `fused.py`). `noise` returns a random tensor of the given shape. `tokens` sets the batch size here, because a check
-# compares samples along that dimension, and only batch rows are independent of each other.
+# The `_*_trial` functions build test arguments for `attend_blocks`, on which its Triton kernel is checked (see `fused.py`).
+# `noise(*shape)` returns a random tensor. `topk(2)` of such a tensor picks two random key blocks for each query block.
+# A check compares samples along the dimension of length `tokens`, so those entries must be independent of each other.
+# In attention only the batch rows are independent, so `tokens` is used as the batch size here.
 def _padded_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
     """Return a case with three padded key blocks of 64, 4 and 48 keys. Each query block attends to two of them."""
     q, k, v = (noise(tokens, 3 * KEY_BLOCK, 1, HEAD_WIDTH) for _ in range(3))
@@ -36,24 +37,29 @@ def _cut_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
 
 @fused("triton_block_attention", _padded_trial, _cut_trial)
 def attend_blocks(q: Heads, k: Heads, v: Heads, chosen: Int[Tensor, "B H M C"], sizes: Int[Tensor, " K"], queries: int) -> Heads:
-    """Attend from each block of `queries` consecutive tokens to the key blocks that are `chosen` for it.
+    """Attend from each block of queries to the key blocks that are chosen for it.
 
-    `chosen` holds indices of key blocks, as batch x heads x query blocks x chosen blocks. `sizes` has the number of
-    keys in each key block, at least one; padding follows them. The last query block and the last key block may be
-    shorter than the others.
+    - `chosen` holds indices of key blocks, as batch x heads x query blocks x chosen blocks.
+    - `sizes` has the number of real keys in each key block, at least one. The rest of the block is padding.
+    - `queries` is the number of consecutive tokens in a query block.
+
+    The last query block and the last key block may be shorter than the others.
     """
-    rows, tokens, heads, _ = q.shape
+    batch_size, tokens, heads, _ = q.shape
     q, k, v = _as_blocks(q, queries), _as_blocks(k, KEY_BLOCK), _as_blocks(v, KEY_BLOCK)
-    is_key = torch.arange(KEY_BLOCK, device=q.device) < sizes[:, None]
-    row = torch.arange(rows, device=q.device)[:, None, None, None]
-    head = torch.arange(heads, device=q.device)[:, None, None]
+    is_key = torch.arange(KEY_BLOCK, device=q.device) < sizes[:, None]  # key blocks x KEY_BLOCK; false for padding
+    batch_index = torch.arange(batch_size, device=q.device)[:, None, None, None]
+    head_index = torch.arange(heads, device=q.device)[:, None, None]
 
     def attend(own: Tensor, blocks: Tensor) -> Tensor:
-        keys, values = (each[row, head, blocks].flatten(3, 4).flatten(1, 2) for each in (k, v))
+        """Attend from some query blocks (`own`) to their chosen key blocks, whose indices are `blocks`."""
+        # Gather the chosen blocks into one sequence of keys per query block. Each (head, query block) pair then acts as a head.
+        keys, values = (each[batch_index, head_index, blocks].flatten(3, 4).flatten(1, 2) for each in (k, v))
         mask = is_key[blocks].flatten(3).flatten(1, 2)[:, :, None]
         return F.scaled_dot_product_attention(own.flatten(1, 2), keys, values, attn_mask=mask).unflatten(1, (heads, -1))
 
-    at_once = len(sizes) // chosen.shape[3]  # so that the copies of chosen keys are no larger than all keys
+    # Gathering copies keys. So take only so many query blocks at once that the copies are no larger than `k`.
+    at_once = len(sizes) // chosen.shape[3]
     parts = [attend(*each) for each in zip(q.split(at_once, dim=2), chosen.split(at_once, dim=2), strict=True)]
     return rearrange(torch.cat(parts, dim=2), "b h m n d -> b (m n) h d")[:, :tokens]
 

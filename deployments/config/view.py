@@ -1,7 +1,7 @@
 """Give typed, read-only access to the applications and deployments of a serve_config.yaml.
 
-`serve_config.py` checks a file before it becomes such a view. The view has only the options that AIPROD reads. So code that writes a
-config edits the raw mapping, `ServeConfig.content`, which has all of Serve's options.
+`serve_config.py` checks a file first, and this module then provides the typed view of it. The view has only the options
+that AIPROD reads. So code that writes a config must edit the raw mapping, `ServeConfig.content`, which has all options.
 """
 
 import math
@@ -19,7 +19,8 @@ from deployments.config.settings import ApiArgs, DispatcherConfig, FamilyArgs, S
 
 DEFAULT_APPLICATION_NAME = "default"  # Serve's name for an application without one
 MAX_AUTO_REPLICAS = 100  # max replicas that Serve allows with `num_replicas: auto`
-ACCELERATOR_FRACTION = 1e-3  # how much of an accelerator_type resource Ray reserves for a replica
+# For a replica with `accelerator_type: X`, Ray reserves this amount of the node's resource "accelerator_type:X".
+ACCELERATOR_FRACTION = 1e-3
 # Serve's default ports.
 HTTP_PORT = 8000
 GRPC_PORT = 9000
@@ -29,12 +30,13 @@ Args = TypeVar("Args", bound=BaseModel)
 
 
 class _Options(BaseModel):
-    """Is the base of the classes below, which mirror the Serve options that AIPROD reads, with Serve's defaults.
+    """The base of the classes below. They mirror the Serve options that AIPROD reads, with Serve's defaults.
 
     A null value counts as omitted.
     """
 
-    model_config = ConfigDict(extra="ignore", frozen=True, defer_build=True)  # built lazily: replicas import these models, but use none
+    # `defer_build` delays building each validator until its first use. Replicas import these classes, but never use them.
+    model_config = ConfigDict(extra="ignore", frozen=True, defer_build=True)
 
     @model_validator(mode="before")
     @classmethod

@@ -1,6 +1,7 @@
-"""Have the moderator check a job's latest preview, and copy it to the file that the ingress serves if it passes.
+"""Have the moderator check a running job's previews before a client can see them.
 
-This is used only on servers that moderate images.
+A replica writes each preview to the artifact store. If the preview passes the check, it is copied to a second file,
+which the ingress serves. This is used only on servers that moderate images.
 """
 
 import asyncio
@@ -39,7 +40,8 @@ class CheckedPreviews:
     def check_latest(self) -> None:
         """Start to check the latest preview, unless a check is running."""
         if self._checking is None or self._checking.done():
-            self._checking = asyncio.create_task(self._check(), context=Context())  # it outlives the report that starts it
+            # The task outlives the progress report that starts it, so it must not inherit that report's context variables.
+            self._checking = asyncio.create_task(self._check(), context=Context())
 
     def stop(self) -> None:
         if self._checking is not None:
@@ -48,7 +50,8 @@ class CheckedPreviews:
     async def _check(self) -> None:
         """Check the latest preview.
 
-        A refusal or an error hides only the preview, not the job: early previews are mostly noise.
+        If the moderator flags the preview, or the check fails, the preview stays hidden but the job goes on.
+        Early previews are mostly noise, so their verdict says little about the finished video.
         """
         job = self._job
         with suppress(AiprodError, RayError, RayServeException):

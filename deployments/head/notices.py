@@ -1,4 +1,8 @@
-"""Notify another deployment of the API about changed jobs. Ids that arrive during one call are batched into the next."""
+"""Notify another deployment of the API that jobs have changed, so that it need not wait for its next poll.
+
+An ingress tells a dispatcher about new jobs, and a dispatcher tells the ingresses about ended jobs.
+Job ids that arrive during one call are sent together in the next call.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -16,7 +20,7 @@ PAUSE_SECONDS = 0.05  # pause after a call, so that a busy server batches many j
 
 
 class JobNotifier:
-    """Sends job ids without waiting. A receiver that misses them finds the change in its next poll of the database.
+    """Sends job ids in the background. If a notice is lost, the receiver finds the change in its next poll of the database.
 
     `call` delivers a list of ids to the receiver. `about` names the kind of change in the log, such as "ended jobs".
     """
@@ -31,7 +35,8 @@ class JobNotifier:
         """Queue a job's id for sending. Without an id, the receiver is only notified."""
         self._unsent_ids.append(job_id)
         if self._sending is None or self._sending.done():
-            self._sending = asyncio.create_task(self._deliver(), context=Context())  # it outlives the request that starts it
+            # The task outlives the request that starts it, so it must not inherit that request's context variables.
+            self._sending = asyncio.create_task(self._deliver(), context=Context())
 
     async def _deliver(self) -> None:
         while self._unsent_ids:

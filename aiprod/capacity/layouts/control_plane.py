@@ -1,4 +1,7 @@
-"""Size the control plane for a layout's throughput: the number of ingresses and dispatchers, and the API's limits."""
+"""Size the control plane (the ingresses and dispatchers) so that it keeps up with a layout's GPUs.
+
+The result is the number of replicas of each, and the API's limits on the queue and on the request rate.
+"""
 
 import math
 from dataclasses import dataclass
@@ -18,12 +21,12 @@ DISPATCHER_JOB_SECONDS = 0.103
 DISPATCHER_REPORT_SECONDS = 0.008
 INGRESS_JOB_SECONDS = 0.069
 INGRESS_POLL_SECONDS = 0.007
-TARGET_UTILIZATION = 0.5  # planned utilization of each process's one core
+TARGET_UTILIZATION = 0.5  # each ingress and dispatcher can use one CPU core; the plan uses this fraction of it
 MIN_REPLICAS = 2  # so that the API survives the loss of one replica
 # At most one API replica per this many GPUs; otherwise a tiny model would get dozens of API pods for one GPU.
 GPUS_PER_API_REPLICA = 2
-HEADROOM = 2  # the API's limits allow this multiple of the planned throughput
-QUEUED_SECONDS = 60  # one tenant may queue this many seconds' worth of jobs
+HEADROOM = 2  # the API's limits allow this many times the planned throughput
+QUEUED_SECONDS = 60  # one tenant may queue as many jobs as the layout finishes in this many seconds
 CONNECTIONS = 16  # PostgreSQL connections of each ingress and each dispatcher
 
 
@@ -34,7 +37,9 @@ class ControlPlane:
     ingresses: int  # number of replicas
     dispatchers: int  # number of replicas
     args: dict[str, Any]  # the API's limits that must be raised above their defaults
-    wanted_pods: int  # the pods for the layout's whole throughput; more than `pods` if videos take only a fraction of a second
+    # The number of pods that the layout's full throughput would need. It exceeds `pods` if GPUS_PER_API_REPLICA has
+    # limited the replicas, which happens if a video takes only a fraction of a second.
+    wanted_pods: int
 
     @property
     def pods(self) -> int:
@@ -44,17 +49,19 @@ class ControlPlane:
 
 def plan_control_plane(layout: Layout) -> ControlPlane:
     """Return the API replicas and limits that a layout needs at its max throughput."""
-    rate = layout.videos_per_hour / 3600  # videos a second
+    videos_per_second = layout.videos_per_hour / 3600
     gpus = sum(pool.max_gpus for pool in layout.pools)
-    seconds = gpus / rate  # how long one video runs, if each GPU works on one video
-    # The cores needed are the jobs a second, times the CPU seconds of one job with its polls or reports.
-    ingresses = _count_replicas(rate * (INGRESS_JOB_SECONDS + INGRESS_POLL_SECONDS * count_polls(seconds)))
-    dispatchers = _count_replicas(rate * (DISPATCHER_JOB_SECONDS + DISPATCHER_REPORT_SECONDS * count_reports(seconds)))
-    maximum = max(math.ceil(gpus / GPUS_PER_API_REPLICA), MIN_REPLICAS)
+    job_seconds = gpus / videos_per_second  # how long one job runs, if each GPU works on one video
+    # The cores needed are the jobs per second, times the CPU seconds of one job with its polls or progress reports.
+    ingress_cores = videos_per_second * (INGRESS_JOB_SECONDS + INGRESS_POLL_SECONDS * count_polls(job_seconds))
+    ingresses = _count_replicas(ingress_cores)
+    dispatcher_cores = videos_per_second * (DISPATCHER_JOB_SECONDS + DISPATCHER_REPORT_SECONDS * count_reports(job_seconds))
+    dispatchers = _count_replicas(dispatcher_cores)
+    max_replicas = max(math.ceil(gpus / GPUS_PER_API_REPLICA), MIN_REPLICAS)
     return ControlPlane(
-        ingresses=min(ingresses, maximum),
-        dispatchers=min(dispatchers, maximum),
-        args=_raised_limits(rate, slots=layout.slots),
+        ingresses=min(ingresses, max_replicas),
+        dispatchers=min(dispatchers, max_replicas),
+        args=_raised_limits(videos_per_second, slots=layout.slots),  # `slots` jobs must run at once to keep the GPUs busy
         wanted_pods=max(ingresses, dispatchers),
     )
 

@@ -1,8 +1,11 @@
 """Prefetch training data in threads, so that the GPU does not wait for it.
 
-Threads suffice, since video is decoded in child processes anyway, and torch releases the GIL. torch's `DataLoader` is not
-used: its worker processes would pass all frames through /dev/shm, which has only 64 MB in a container. Being forked, they
-would also keep a second copy of an optimizer that is offloaded to RAM.
+Threads suffice, since video is decoded in child processes anyway, and torch releases the GIL.
+torch's `DataLoader` is not used, for two reasons:
+
+- Its worker processes would pass all frames through /dev/shm, which has only 64 MB in a container.
+- Its workers are forked. If the optimizer's state is offloaded to RAM, they would keep the old state alive while
+  training updates it, so the state would be in RAM twice.
 """
 
 from collections import deque
@@ -47,7 +50,7 @@ class Prefetcher(Generic[R]):
 
     def __init__(self, draw: Callable[[int], R]) -> None:
         self._draw = draw
-        self._coming: Iterator[tuple[int, Future[R]]] = iter(())
+        self._coming: Iterator[tuple[int, Future[R]]] = iter(())  # the prefetched batches by number; empty outside `ahead`
 
     @contextmanager
     def ahead(self, numbers: Iterable[int], *, threads: int) -> Iterator[None]:

@@ -1,4 +1,7 @@
-"""Offload gradients and optimizer state to the CPU. The optimizer updates master weights in RAM, which are copied to the GPU."""
+"""Save GPU memory in training by keeping the gradients and the optimizer's state in RAM.
+
+The optimizer updates a copy of the weights in RAM, the "master weights". They are then copied to the GPU.
+"""
 
 from collections.abc import Iterable
 from functools import partial
@@ -16,18 +19,18 @@ class MasterWeights(dict[nn.Parameter, nn.Parameter]):
     holds more than a few. With several ranks, gradients are all-reduced on the GPUs, and stay there until `collect`
     is called.
 
-    The RAM is not pinned: WSL allows little pinned memory, and on a GPU that needs offloading, copying takes a small
-    fraction of a step.
+    The RAM is not pinned, because WSL allows little pinned memory. Pinning would also gain little: a GPU that needs
+    offloading computes so slowly that copying takes only a small fraction of a step.
     """
 
     def __init__(self, parameters: Iterable[nn.Parameter]) -> None:
         trained = (parameter for parameter in parameters if parameter.requires_grad)
         super().__init__({parameter: nn.Parameter(parameter.detach().to("cpu", copy=True)) for parameter in trained})
-        pairs = self.items() if count_ranks() == 1 else ()
-        self._hooks = [each.register_post_accumulate_grad_hook(partial(_move_gradient, master)) for each, master in pairs]
+        hooked_pairs = self.items() if count_ranks() == 1 else ()  # with several ranks, `collect` moves the gradients instead
+        self._hooks = [each.register_post_accumulate_grad_hook(partial(_move_gradient, master)) for each, master in hooked_pairs]
 
     def collect(self) -> None:
-        """Move the gradients that are still on the device."""
+        """Move the gradients that are still on the device to RAM."""
         for parameter, master in self.items():
             if parameter.grad is not None:
                 _move_gradient(master, parameter)

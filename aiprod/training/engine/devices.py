@@ -23,6 +23,7 @@ def device_error(name: object, *, gpu_is_elsewhere: bool = False) -> str | None:
     if device is not None and device.type == "cpu":
         return None
     accelerator = torch.accelerator.current_accelerator(check_available=True)
+    # "cuda" is always a known type, even without a GPU here. Another type, such as "mps", must be this machine's accelerator.
     if device is None or device.type not in ("cuda", accelerator and accelerator.type):
         return f"device={name} is not a device that torch can train on here"
     if accelerator is None or accelerator.type != device.type:
@@ -41,7 +42,7 @@ def check_device(name: object, *, gpu_is_elsewhere: bool = False) -> None:
 
 
 def machine_defaults(user_settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a new recipe's `device`, `threads` and `precision`.
+    """Return the `device`, `threads` and `precision` for a new recipe. A device in `user_settings` is kept.
 
     Raises InvalidRequestError if the requested device is unknown.
     """

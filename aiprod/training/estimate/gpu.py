@@ -1,4 +1,7 @@
-"""Choose the device that a pretraining run is planned for: a GPU that the recipe names, or one of this machine."""
+"""Choose the device for which a pretraining run's memory and time are estimated.
+
+This is either a GPU model that the recipe names, which need not be present, or a device of this machine.
+"""
 
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -27,7 +30,10 @@ class TargetDevice:
 
     @property
     def is_timed(self) -> bool:
-        """Whether the speed is reliable enough to choose the number of steps. A CPU's varies too much between measurements."""
+        """Whether the device's speed is known well enough to derive the run's number of steps from it.
+
+        This is never so for a CPU, whose speed varies too much between measurements.
+        """
         return self.datasheet is not None or self.benchmark_device not in (None, "cpu")
 
     def speed(self, precision: str) -> float:
@@ -39,7 +45,7 @@ class TargetDevice:
 
 
 def choose_target(recipe: ModelRecipe, *, workers: int = 1) -> TargetDevice:
-    """Return the GPU model that the recipe's `card` names, or else the recipe's device.
+    """Return the GPU model that the recipe's field `card` names. Without that field, return the recipe's `device`.
 
     Raises InvalidRequestError for an unknown GPU.
     """
@@ -50,8 +56,9 @@ def _device_of(recipe: ModelRecipe) -> TargetDevice:
     requested_budget = None if recipe.memory is None else _memory_budget(recipe.memory)
     if recipe.card is not None:
         gpu = find_gpu(recipe.card, also=OLDER_GPUS)
-        sheet = gpu if gpu.tflops and gpu.measured is None else None
-        return TargetDevice(gpu.name, _memory_budget(recipe.memory or gpu.nominal_gb), sheet, has_bfloat16=gpu.has_bfloat16)
+        # The speed stays unknown if the GPU has no rated TFLOP/s, or if measurements have replaced its data sheet.
+        datasheet = gpu if gpu.tflops and gpu.measured is None else None
+        return TargetDevice(gpu.name, _memory_budget(recipe.memory or gpu.nominal_gb), datasheet, has_bfloat16=gpu.has_bfloat16)
     kind = torch.device(recipe.device).type
     if kind == "cpu" and requested_budget is None:
         return TargetDevice("this CPU", None, benchmark_device="cpu")

@@ -14,7 +14,7 @@ from aiprod_components.values import VideoShape
 
 
 class Bucket(NamedTuple):
-    """Holds what the clips of a step have in common."""
+    """Identifies a bucket: a group of clips that can share a batch, because they agree in both of these fields."""
 
     video: VideoShape
     has_audio: bool
@@ -47,8 +47,8 @@ class Batches:
         clips = self._buckets[bucket]
         size = min(self._size, len(clips))
         first = self._bucket_uses[step] * size
-        # `number` counts the clips taken from this bucket over the whole run. It gives the epoch, and the position in
-        # that epoch's order.
+        # `number` counts the clips taken from this bucket over the whole run. With 10 clips in the bucket, number 23 is
+        # position 3 of epoch 2. `_order` returns an epoch's shuffled indices into `clips`.
         return [clips[self._order(bucket, number // len(clips))[number % len(clips)]] for number in range(first, first + size)]
 
     @property

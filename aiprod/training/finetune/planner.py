@@ -1,6 +1,6 @@
-"""Plan a fine-tuning run: complete its recipe with defaults, check its clips, and fit it into GPU memory.
+"""Plan a fine-tuning run: complete its recipe (the run's settings) with defaults, check its clips, and fit it into GPU memory.
 
-A folder that already holds a run is resumed, unless the user's settings contradict that run.
+If the output folder already holds a run, that run is resumed, unless the user's settings contradict it.
 """
 
 from collections.abc import Mapping, Sequence
@@ -50,17 +50,21 @@ from aiprod_components.media.films import read_film
 from aiprod_components.pipelines import REQUIRED_MEDIA, default_pipeline, pipelines_of
 from aiprod_components.values import VideoShape
 
-NON_SAMPLE_PIPELINES = {*REQUIRED_MEDIA, "text_to_audio"}  # pipelines that cannot make a sample video from a prompt alone
-CHECKPOINTS = "checkpoints"  # subfolder with the results of earlier steps
-DEFAULT_SAMPLE_ROUNDS = 4  # how often a run makes samples by default, not counting those before its first step
-PRESERVATION_FRACTION = 0.2  # with a trigger word: the default fraction of clips that are used for prior preservation
-# With a trigger word: the default fraction of clips whose first frame is given, as in image-to-video. It is low, because a
-# given frame already shows the subject, and the model then has no need to learn the word.
+# A run makes sample videos from prompts, to show its progress. These pipelines cannot make a video from a prompt alone.
+PIPELINES_NEEDING_MEDIA = {*REQUIRED_MEDIA, "text_to_audio"}
+CHECKPOINTS = "checkpoints"  # the run's subfolder for the LoRAs or weights that are saved during training
+DEFAULT_SAMPLE_ROUNDS = 4  # how often a run makes samples by default, not counting the samples before its first step
+# The next two defaults apply if the run teaches a trigger word: a word in the prompt that calls up the trained subject.
+# The fraction of clips that are used for prior preservation. On these clips the prompt lacks the trigger word, and the
+# LoRA is trained to leave the model's output unchanged.
+PRESERVATION_FRACTION = 0.2
+# The fraction of clips whose first frame is given, as in image-to-video. It is low, because a given frame already
+# shows the subject, and the model then has no need to learn the word.
 FIRST_FRAME_FRACTION = 0.1
 SAMPLED_CLIPS = 3  # number of clips whose first frame is read, to warn of clips that do not suit the model
-THUMBNAIL = VideoShape(1, 64, 64, 16.0)  # the size at which those frames are read
-AUDIO_LAYERS = {"sound", "both"}  # the layer groups that contain layers which only audio trains
-# Everyday prompts for prior preservation: a LoRA that learns a trigger word is trained to leave their videos unchanged.
+THUMBNAIL = VideoShape(1, 64, 64, 16.0)  # how those clips are read: 1 frame of 64x64 pixels, at 16 fps
+AUDIO_LAYERS = {"sound", "both"}  # the values of the recipe's `layers` that include audio layers
+# Everyday prompts for prior preservation.
 ORDINARY_PROMPTS = (
     "a woman walks along a beach at sunset",
     "a man in a suit reads a newspaper at a café table",

@@ -1,7 +1,7 @@
 """Fit the linear map that turns latents into a quick preview, by least squares against the frames that the VAE decodes.
 
-The map predicts a patch of pixels around each corner of the latent grid, from the four latents that meet at that
-corner.
+Picture the latents as the cells of a grid over the frame. Four cells meet at each corner. From those four latents, the
+map predicts a square patch of pixels that is centred on the corner. So each quarter of a patch lies in a different cell.
 """
 
 import random
@@ -28,7 +28,8 @@ from aiprod_components.models.checkpoint import load_model, save_model
 from aiprod_components.models.preview import LatentPreview, PreviewConfig, with_border
 from aiprod_components.values import LatentGrid
 
-SHOWN_FRAME = 2  # index of the frame, among a latent frame's four, that the preview shows; this one gives the best PSNR
+# A latent frame decodes to four video frames, and the preview shows only one. This index gives the best PSNR.
+SHOWN_FRAME = 2
 
 
 class PreviewRecipe(Strict):
@@ -42,10 +43,10 @@ class PreviewRecipe(Strict):
 
 
 class PreviewObjective:
-    """Fits the preview by solving the normal equations, after one pass over `batches` batches of the source.
+    """Fits the preview by solving the normal equations. They are summed over `batches` batches of clips from `source`.
 
-    Each quarter of a corner's patch is fitted separately, because at a frame's border some quarters lie outside the
-    frame.
+    Each of a patch's four quarters has its own least-squares problem, because at a frame's border some quarters lie
+    outside the frame.
     """
 
     def __init__(self, recipe: PreviewRecipe, workspace: Workspace, source: Source[Pixels], *, batches: int) -> None:
@@ -62,11 +63,13 @@ class PreviewObjective:
     def train(self, folder: Path, *, watch: Callable[[int], None] = lambda done: None, observer: Observer | None = None) -> StepMetrics:
         """Fit the weights, write them, and return their error on held-out clips.
 
-        The fit has no checkpoints and no log. In a distributed run, rank 0 does all the work.
+        `watch` is called with the number of finished batches. The fit has no checkpoints and no log, so `observer` is unused.
+        In a distributed run, rank 0 does all the work.
         """
         if not is_rank_zero():
             return {}
-        # For each of the four quarters: the inputs are four latents and a bias, and the outputs are its RGB pixels.
+        # For each of the four quarters: the inputs X are four latents and a bias, and the outputs Y are the quarter's RGB pixels.
+        # `squares` sums up X^T X, and `products` sums up X^T Y.
         inputs = 4 * self.recipe.model.latent_channels + 1
         outputs = 3 * self.recipe.model.patch**2 // 4
         squares = torch.zeros(4, inputs, inputs).double()

@@ -1,6 +1,6 @@
-"""Spread the splitting and captioning of videos over a cluster with Ray Data, one shard of files per task.
+"""Spread two steps of data preparation over a cluster with Ray Data: splitting videos into clips, and captioning clips.
 
-Tasks read and write a disk that all nodes see.
+Each task processes one shard, which is a small group of files. Tasks read and write a disk that all nodes share.
 """
 
 import logging
@@ -20,15 +20,17 @@ from aiprod_components.extras import install_command
 T = TypeVar("T")
 R = TypeVar("R")
 
-MAX_SHARD_SIZE = 200  # max clips per task: a task loads its model once, but the whole shard is repeated if its worker is lost
+# The max number of clips per task. Large shards save time, since each task loads the model anew.
+# But if a worker is lost, its whole shard is repeated.
+MAX_SHARD_SIZE = 200
 
 
 @dataclass(frozen=True)
 class DataWorkers:
-    """Implements `MapShards` with `workers` concurrent Ray Data tasks.
+    """Calls a function on shards of items, in `workers` concurrent tasks. `MapShards` in `data/shards.py` is the interface.
 
-    With `runs_model`, each task gets a shard of many items, and a GPU if the cluster has any. Otherwise each task
-    gets one item.
+    Set `runs_model` if the function loads a model, as captioning does. Each task then gets a shard of many items, and
+    a GPU if the cluster has any. Otherwise each task gets one item.
     """
 
     workers: int
@@ -45,11 +47,11 @@ class DataWorkers:
 
         size = min(ceil(len(items) / self.workers), MAX_SHARD_SIZE) if self.runs_model else 1
         shards = [items[first : first + size] for first in range(0, len(items), size)]
-        with worker_cluster(self.workers, uses_gpu=False):
+        with worker_cluster(self.workers, uses_gpu=False):  # GPUs are optional here, so do not require one per worker
             ray.data.DataContext.get_current().enable_progress_bars = False
             logging.getLogger("ray.data").setLevel(logging.ERROR)
-            # Without `max_retries`, a shard that kills its worker would be retried for ever. Ray Data warns that
-            # passing this option is deprecated, but accepts it until 2.63.
+            # Without `max_retries` below, a shard that kills its worker would be retried for ever. Ray Data warns that
+            # passing this option is deprecated, but accepts it until Ray 2.63.
             warnings.filterwarnings("ignore", message="`ray_remote_args` is deprecated")
             rows = [{"number": number, "shard": pickle.dumps(shard)} for number, shard in enumerate(shards)]
             results = ray.data.from_items(rows, override_num_blocks=len(rows)).map(

@@ -1,7 +1,9 @@
 """Carry out a planned pretraining run: train its parts in order, then write the model's folder, a report and a model card.
 
-A part is one network or training phase. If the output folder already holds a finished model, that model is replaced
-only after all parts have ended.
+A part is one network or training phase. A round is one stretch of training for a part. A part gets another round if,
+for example, the recipe's steps were raised.
+
+If the output folder already holds a finished model, that model is replaced only after all parts have ended.
 """
 
 import shutil
@@ -65,13 +67,14 @@ def train_model(run: ModelRun, *, watcher: Watcher) -> bool:
 
 def training_of(run: ModelRun) -> Training:
     """Wrap a planned run in the `Training` interface, which pretraining shares with fine-tuning."""
+    # `is_elastic` says that the run fits in GPU memory with any number of workers.
     return Training(run.output.name, run.folder, run.recipe, partial(_record_start, run), partial(_parts_to_train, run), is_elastic=True)
 
 
 def _record_start(run: ModelRun, watcher: Watcher) -> None:
-    """Prepare the run's folder: move outdated parts aside, record the settings, and write the initial weights."""
+    """Prepare the run's folder: move aside the parts that must start over, record the settings, and write the initial weights."""
     progress = run.progress
-    # Nothing is trained yet, and the settings may have changed: drop the initial weights and the cache.
+    # If no part has begun, drop the initial weights and the cache. An earlier start may have made them with other settings.
     if not any(map(progress.has_begun, PARTS)):
         (run.folder / INITIAL_WEIGHTS / RESULT).unlink(missing_ok=True)
         for folder in (*(run.folder / CACHE / name for name in CACHE_SUBFOLDERS), progress.weights_of(INITIAL_WEIGHTS)):
@@ -84,14 +87,15 @@ def _record_start(run: ModelRun, watcher: Watcher) -> None:
         watcher.say(change)
     _write_first_weights(run)
     output = ModelFolder(run.output, progress)
-    output.adopt()
-    # Delete from an unfinished output the weights of the parts that were just moved aside.
+    output.adopt()  # creates the output's record of file digests, if it is missing
+    # An unfinished output may hold weights of the parts that were just moved aside. Delete those weights.
     if not _is_finished(run.output):
-        output.remove(name.as_posix() for name in weights_before.keys() - files_in(progress.latest_weights()).keys())
+        moved_aside = weights_before.keys() - files_in(progress.latest_weights()).keys()
+        output.remove(name.as_posix() for name in moved_aside)
 
 
 def _parts_to_train(run: ModelRun, watcher: Watcher) -> Generator[PartToTrain]:
-    """Yield each round of training that is left, and finally install, measure and document the model."""
+    """Yield each round of training that is left. Then copy the weights to the output folder, and measure and document the model."""
     recipe, progress = run.recipe, run.progress
     if is_rank_zero():
         _gather_weights(run)

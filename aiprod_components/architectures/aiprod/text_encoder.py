@@ -16,15 +16,17 @@ class PromptEncoder:
     """The text encoder stage: returns embeddings and a padding mask for each prompt."""
 
     def __init__(self, family: Family, *, device: torch.device) -> None:
+        # The stage and its network are both named "text_encoder".
         self._encoder = cast(TextEncoder, load_shared(family, "text_encoder", "text_encoder", device=device))
+        # `beside` is the folder of the encoder's config, where the tokenizer's files may be too.
         self._tokenize = make_tokenizer(self._encoder.config, beside=family.folder_of("text_encoder"))
         self._device = device
 
     def run(self, call: EncodePrompt, progress: Progress) -> PromptEmbeds:
         embeds, mask = self._encode(cast(str, call.prompt))
-        negative = (None, None) if call.negative_prompt is None else self._encode(call.negative_prompt)
+        negative_embeds_and_mask = (None, None) if call.negative_prompt is None else self._encode(call.negative_prompt)
         progress.advance(1, 1)
-        return PromptEmbeds(embeds, mask, *negative)
+        return PromptEmbeds(embeds, mask, *negative_embeds_and_mask)
 
     @torch.inference_mode()
     def _encode(self, prompt: str) -> tuple[torch.Tensor, torch.Tensor]:

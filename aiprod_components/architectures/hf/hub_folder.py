@@ -3,6 +3,8 @@
 A part is a subfolder with one component, such as `vae`. The model's index file lists the parts: `model_index.json`
 for a standard pipeline, and `modular_model_index.json` for a modular one. Each node downloads only what its stages
 need, so the API's nodes get no weights at all.
+
+In this module, the argument `weights` names the model: it is a local folder, or a name on the hub such as ORG/NAME.
 """
 
 import os
@@ -23,14 +25,14 @@ VARIANTS = ("bf16", None, "fp16")
 
 
 def fetch_index(weights: str) -> Path | None:
-    """Return the path of a model's standard index file, else of its modular one, else None. Raises CheckpointError.
+    """Return the path of a model's index file, or None if it has none. Raises CheckpointError.
 
-    Some modular models also have a standard index without parts, which only tells other engines their name.
+    The standard index is preferred if it lists parts. Some modular models also have a standard index without parts,
+    which only tells other programs the model's name. For those models, the modular index is returned.
     """
     standard = fetch_top_level_file(weights, INDEX)
     is_file = standard is not None and os.path.isfile(standard)  # noqa: PTH113 - Path.is_file raises for a link that cannot be followed
-    # Prefer the standard index if it lists parts. One that is not a regular file is returned too, so that reading it
-    # reports the error.
+    # A standard index that is not a regular file, such as a broken link, is returned too. Reading it then reports the error.
     if standard is not None and (not is_file or _lists_parts(standard)):
         return standard
     return fetch_top_level_file(weights, MODULAR_INDEX) or standard
@@ -42,9 +44,10 @@ def _lists_parts(index: Path) -> bool:
 
 def fetch_top_level_file(weights: str, file: str) -> Path | None:
     """Return a file in a model's top folder, downloading it if needed, or None if there is none. Raises CheckpointError."""
-    if (name := find_name(weights)) is None:
+    if (hub_name := find_name(weights)) is None:  # a local folder
         return Path(weights, file) if os.path.lexists(Path(weights, file)) else None
-    return name.fetch([file]) / file if file in name.sizes else None  # `sizes` is keyed by the repository's file names
+    # `sizes` has an entry for each file of the repository. `fetch` downloads files, and returns their folder.
+    return hub_name.fetch([file]) / file if file in hub_name.sizes else None
 
 
 def is_modular(weights: str) -> bool:

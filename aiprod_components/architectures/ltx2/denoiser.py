@@ -40,13 +40,17 @@ from aiprod_components.stages.sampler_checkpoint import make_checkpoint, resume
 from aiprod_components.stages.tiny_decoder import load_tiny_decoder
 from aiprod_components.tensors import AudioLatents, Latents, TensorTree
 
-# Previews use a linear map from latents to RGB, which is fitted on a few noise images (see `hf/preview.py`). This is
-# their side in pixels. At this size, the fit has three times as many samples (latents) as unknowns (channels).
+# Previews use a linear map from latents to RGB, which is fitted on a few noise images (see `hf/preview.py`).
+# PREVIEW_SIDE is the side of those images in pixels. At this size, the images give three times as many latents as a
+# latent has channels, so the fit has three times as many samples as unknowns.
 PREVIEW_SIDE = 256
 
 
 class _SteppingNetwork(JointNetwork):
-    """One rank's transformer. It can take whole sampler steps, so that a subgroup of the ranks can work without the others."""
+    """One rank's transformer, which can also take whole sampler steps.
+
+    So a subgroup of the ranks can sample a request without the other ranks (`stages/distributed/subgroup_steps.py`).
+    """
 
     def step(self, states: Sequence[JointState]) -> list[JointState]:
         self.load_loras(tuple(use for state in states for use in state.loras))
@@ -54,35 +58,36 @@ class _SteppingNetwork(JointNetwork):
         return take_steps(steps, partial(self.predict, video=states[0].video))
 
     def without_step_inputs(self, state: JointState) -> JointState:
-        """Return the state without its block cache, which is large."""
+        """Return the state without the large tensors that only its next step reads: the residuals cached for step skipping."""
         return replace(state, block_cache={}) if state.block_cache else state
 
 
 class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
     """The sampler that the denoiser and the refiner share: it samples video and audio latents with one LTX-2 transformer."""
 
-    stage = Denoise.stage
+    stage = Denoise.stage  # the stage's name; the refiner overrides it
 
     def __init__(
         self, family: LTX2Family, *, transformer: str, device: torch.device, fused: str | None = None, ranks: Ranks | None = None
     ) -> None:
-        """Load the part named `transformer`, and fuse the LoRA named `fused` into its weights.
+        """Load the transformer from the subfolder `transformer`. If `fused` names a LoRA, fuse it into the weights.
 
-        With `ranks`, other processes each compute a shard of the tokens.
+        With `ranks`, the tokens are divided among several processes (sequence parallelism).
         """
         self._family = family
         self._device = device
         # Previews come from the tiny decoder if there is one, and otherwise from a map of latents to colours.
         self._tiny_decoder = load_tiny_decoder(family, device=device)
         self._colour_map = None
-        if self._tiny_decoder is None:  # do this before the transformer takes the GPU memory
+        if self._tiny_decoder is None:  # the fit needs the VAE on the GPU, so it runs before the transformer is loaded
             self._colour_map = load_colour_map(family, lambda vae: fit_colour_map(vae.to(device, torch.float32), side=PREVIEW_SIDE))
-        self._placeholder_tokens = 1 if ranks is None else ranks.count  # dummy video tokens for audio-only requests; each rank needs one
+        # An audio-only request still gives the transformer dummy video tokens, one for each rank.
+        self._placeholder_tokens = 1 if ranks is None else ranks.count
         self._network: JointNetwork = self._build_on_ranks(
             partial(_SteppingNetwork, family, transformer, fused=fused), ranks, device=device
         )
-        # Sizes for the estimate of a call's working memory: per token, and of offloaded weights while they are on the
-        # GPU.
+        # Two sizes for estimating a call's GPU memory: the bytes per token, and the bytes of offloaded weights that
+        # come to the GPU only while the stage computes.
         self._token_bytes = self._network.token_bytes
         self._incoming_weight_bytes = arriving_bytes(family, self.stage)
         self._normalization = Normalization.of_audio(family, device=torch.device("cpu"))  # states start and finish on the CPU

@@ -13,11 +13,12 @@ from aiprod_components.tensors import Latents
 
 
 class LTX2Upsampler:
-    """The upsampler stage, with the spatial upsampler and the temporal upsampler as far as the model has them."""
+    """The upsampler stage. It loads the spatial upsampler, the temporal upsampler or both, depending on which the model has."""
 
     def __init__(self, family: LTX2Family, *, device: torch.device) -> None:
         # If the model has neither, try the spatial one, so that loading reports the missing weights.
         networks = [name for name in ("upsampler", "temporal_upsampler") if family.has(name)] or ["upsampler"]
+        # In `load_shared`, "upsampler" is the stage's name, and the next argument is the network's subfolder.
         self._networks = {name: load_shared(family, "upsampler", COMPONENT_FOLDERS[name], device=device) for name in networks}
         self._normalization = Normalization.of_video(family, device=device)
         self._dtype = family.dtype
@@ -25,7 +26,7 @@ class LTX2Upsampler:
 
     @torch.inference_mode()
     def run(self, call: Upsample, progress: Progress) -> Latents:
-        """Upsample latents. The network works on latents without normalization, like the VAE."""
+        """Upsample latents. Stages exchange normalized latents, but the network takes and returns the VAE's raw latents."""
         latents = cast(Latents, call.latents)
         raw = self._normalization.denormalize(latents.video.to(self._device)).to(self._dtype)
         video = self._normalization.normalize(self._networks[call.network](raw)).cpu()

@@ -1,4 +1,4 @@
-"""Apply gradient checkpointing to the backbone, which trades compute for memory during training."""
+"""Apply gradient checkpointing to AIPROD v2's backbone (its denoising network), to save GPU memory during training."""
 
 from collections.abc import Callable
 from contextlib import nullcontext
@@ -15,7 +15,7 @@ from aiprod_components.models.aiprod_v2.backbone import HybridBackbone
 def recompute_blocks(backbone: HybridBackbone, *, offloaded: bool = False) -> None:
     """Let the backbone keep only the input of each block, and compute the rest again in the backward pass.
 
-    With `offloaded`, the inputs are stored in RAM, because for the full-size model they are larger than the weights.
+    With `offloaded`, those inputs are stored in RAM. In the full-size model, they take more memory than the weights do.
     """
     for block in (*backbone.attention_blocks, *backbone.convolution_blocks):
         block.forward = partial(_recomputed, block.forward, offloaded)

@@ -1,8 +1,8 @@
 """Define the vocoder, which turns a log-mel spectrogram into a waveform.
 
-A small network predicts the STFT magnitudes from the mel bands. The phases are first guessed, by advancing each spectral
-peak at its own frequency from frame to frame. A few iterations of Griffin and Lim (1984), with the momentum of Perraudin
-et al. (2013), then make neighbouring frames consistent.
+A small network predicts the STFT magnitudes from the mel bands. The phases are not learned. They are first guessed, by
+advancing the phase of each spectral peak from frame to frame at that peak's frequency. A few iterations of the
+Griffin-Lim algorithm (1984), with the momentum of Perraudin et al. (2013), then make neighbouring frames consistent.
 """
 
 import math
@@ -34,29 +34,34 @@ class Vocoder(nn.Module):
 
     def magnitudes(self, spectrogram: Float[Tensor, "B T bands"]) -> Float[Tensor, "B bins T"]:
         """Return the logarithm of each frequency's magnitude."""
-        return self.layers((spectrogram.transpose(1, 2) - LOG_MEL_MEAN) / LOG_MEL_SCALE) + MIN_LOG_MAGNITUDE / 2
+        normalized = (spectrogram.transpose(1, 2) - LOG_MEL_MEAN) / LOG_MEL_SCALE
+        # With the offset, an output of 0 lies halfway between silence and a log magnitude of 0.
+        return self.layers(normalized) + MIN_LOG_MAGNITUDE / 2
 
     def forward(self, spectrogram: Float[Tensor, "B stereo T bands"]) -> Float[Tensor, "B stereo N"]:
-        """Return `hop` samples for each frame of the spectrogram."""
+        """Return the waveform, which has `config.hop` samples for each frame of the spectrogram."""
         log_magnitudes = self.magnitudes(rearrange(spectrogram, "b stereo t bands -> (b stereo) t bands").float())
-        log_magnitudes = F.pad(log_magnitudes, (0, 1), mode="replicate")  # the frame at the very end
+        # Repeat the last frame: the inverse STFT needs T + 1 frames to return T * hop samples.
+        log_magnitudes = F.pad(log_magnitudes, (0, 1), mode="replicate")
         audio = self._audio(torch.where(log_magnitudes > MIN_LOG_MAGNITUDE, log_magnitudes.exp(), 0.0))
         return rearrange(audio, "(b stereo) n -> b stereo n", stereo=spectrogram.shape[1]).clamp(-1, 1)
 
     def _audio(self, magnitudes: Float[Tensor, "C bins T"]) -> Float[Tensor, "C N"]:
+        """Find phases for the STFT magnitudes with Griffin-Lim, and return the waveform."""
         hop = self.config.hop
         window = self.config.window
-        shape = torch.hann_window(window, device=magnitudes.device)
+        hann = torch.hann_window(window, device=magnitudes.device)
         length = hop * (magnitudes.shape[2] - 1)
-        waves = torch.polar(magnitudes, phases(magnitudes, turn=2 * math.pi * hop / window))
-        before = torch.zeros_like(waves)
+        # `turn` is the angle by which the phase of bin 1 advances from one frame to the next.
+        spectrum = torch.polar(magnitudes, phases(magnitudes, turn=2 * math.pi * hop / window))
+        previous = torch.zeros_like(spectrum)
         for _ in range(GRIFFIN_LIM_ITERATIONS):
-            audio = torch.istft(waves, window, hop, window=shape, length=length)
-            again = torch.stft(audio, window, hop, window=shape, pad_mode="reflect", return_complex=True)
-            ahead = again + GRIFFIN_LIM_MOMENTUM * (again - before)
-            waves = magnitudes * ahead / ahead.abs().clamp(min=1e-8)
-            before = again
-        return torch.istft(waves, window, hop, window=shape, length=length)
+            audio = torch.istft(spectrum, window, hop, window=hann, length=length)
+            rebuilt = torch.stft(audio, window, hop, window=hann, pad_mode="reflect", return_complex=True)
+            extrapolated = rebuilt + GRIFFIN_LIM_MOMENTUM * (rebuilt - previous)
+            spectrum = magnitudes * extrapolated / extrapolated.abs().clamp(min=1e-8)  # take only the new phases
+            previous = rebuilt
+        return torch.istft(spectrum, window, hop, window=hann, length=length)
 
 
 def phases(magnitudes: Float[Tensor, "C bins T"], *, turn: float) -> Float[Tensor, "C bins T"]:

@@ -1,7 +1,7 @@
 """Define the HTTP routes for OpenRouter's clients: the same jobs as under /v1/videos, in OpenRouter's response format.
 
-The routes are separate because those clients require status 202, and an `error` that is a string or absent. OpenAI's
-clients need another status and format.
+These routes are separate because OpenRouter's clients expect other responses than OpenAI's clients do. Creating a job
+must return status 202, and a job's `error` must be a string or absent.
 """
 
 from typing import Annotated
@@ -29,7 +29,7 @@ class OpenRouterRoutes:
         self._service = service
 
     def routes(self) -> list[Route]:
-        # `openapi_responses` documents success as status 200. These routes respond with 202 and 307 instead.
+        # `openapi_responses` documents success as status 200. But creating responds with 202, and downloading with 307.
         video = {JSON: schema_ref("OpenRouterVideo")}
         accepted = openapi_responses(video, *CREATE_ERRORS)
         accepted = {202: accepted.pop(200), **accepted}
@@ -58,7 +58,7 @@ class OpenRouterRoutes:
         self,
         caller: Authorized,
         video_id: VideoId,
-        index: Annotated[int, Query(ge=0, le=0, description="Which video of the job; it has one.")] = 0,
+        index: Annotated[int, Query(ge=0, le=0, description="Always 0, since a job has only one video.")] = 0,
     ) -> Response:
         """Download the finished video."""
         await self._service.check_owner(video_id, caller=caller)

@@ -1,4 +1,4 @@
-"""Define the request and response bodies for files and batches, as in OpenAI's API. Times are in seconds since 1970."""
+"""Define the request and response bodies for files and batches, as in OpenAI's API. Timestamps are in Unix seconds."""
 
 from collections.abc import Mapping, Sequence
 from typing import Annotated, Any, Literal, cast
@@ -13,7 +13,7 @@ from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, IN_PROGRESS, 
 from deployments.service.documents.videos import whole_seconds
 
 MAX_HOURS = 168  # the longest completion window of a batch: a week
-NO_HOLDS = Holds()  # the queue is not paused, and no tenant is stopped
+NO_HOLDS = Holds()  # a hold is an operator's pause of the queue or of a tenant; this value means that nothing is paused
 # The error that a failed batch shows.
 INPUT_LOST_ERROR = {"code": "batch_failed", "message": "the server has lost the input file; send the lines without a result again"}
 
@@ -25,17 +25,24 @@ class ExpiresAfter(BaseModel, extra="forbid", frozen=True):
     """How long a file is kept."""
 
     anchor: Literal["created_at"] = "created_at"
-    seconds: int = Field(default=MONTH, ge=3600, le=MONTH)
+    seconds: int = Field(default=MONTH, ge=3600, le=MONTH)  # from an hour to 30 days
 
 
-Lifetime = Annotated[ExpiresAfter | None, Field(description="By default until it is deleted; 30 days where videos expire.")]
+Lifetime = Annotated[
+    ExpiresAfter | None,
+    Field(description="When the file expires. By default it is kept until deleted, or for 30 days on a server with `retention_hours`."),
+]
 
 
 class FileForm(BaseModel, extra="forbid"):
     """A file of requests for a batch, or a media file for requests."""
 
-    file: Annotated[Any, WithJsonSchema({"type": "string", "format": "binary"})] = Field(description="JSON lines, or a medium.")
-    purpose: Literal["batch", "vision", "user_data"] = Field(description='Requests name a medium as `{"file_id": ID}`.')
+    file: Annotated[Any, WithJsonSchema({"type": "string", "format": "binary"})] = Field(
+        description="A batch's requests as JSON lines, or an image, video or audio file."
+    )
+    purpose: Literal["batch", "vision", "user_data"] = Field(
+        description='`batch` for requests; the other values are for a media file, which a request can then use as `{"file_id": ID}`.'
+    )
     expires_after: Lifetime = None
 
 

@@ -1,4 +1,8 @@
-"""Give a request the length and frame rate of its input clip, and warn about what is cropped or cut from its media."""
+"""Fit a request to its input media, and warn the client about the parts of those media that are not used.
+
+A request with an input clip can take its length and frame rate from that clip. The warnings say, for example, that an
+image is cropped or that a clip is cut short.
+"""
 
 from collections.abc import Iterator, Mapping
 from typing import Any
@@ -24,12 +28,12 @@ TOO_LONG_HINT = "cut it, or set seconds to use its beginning"  # advice in warni
 
 def crop_warnings(request: VideoRequest, family: Family) -> Iterator[tuple[str, str]]:
     """Yield (field, warning) for each image or video that loses a large part when it is cropped to the output's aspect ratio."""
-    # `video` is the output's shape. `framed` has the input media that are cropped to that shape, by field.
-    video = request.video
-    framed = request.cropped_uploads()
+    video = request.video  # the output's shape
+    cropped_media = request.cropped_uploads()  # the input media that are cropped to that shape, by field
+    # Only the pipeline `native` (a model's own pipeline) has reference images. Some families crop those too.
     if isinstance(request, Native) and family.crops_references:
-        framed |= _reference_images(request)
-    for field, medium in framed.items():
+        cropped_media |= _reference_images(request)
+    for field, medium in cropped_media.items():
         if medium.aspect is None:
             continue
         # The input's aspect ratio relative to the output's, and the fraction of the input that is cropped away.
@@ -56,7 +60,10 @@ def _reference_images(request: VideoRequest) -> dict[str, InputImage]:
 
 
 def is_edit(body: Body, record: Mapping[str, Any]) -> bool:
-    """Return whether a request edits its reference video, and so inherits its frame rate. Other requests use it only as a guide."""
+    """Return whether a request edits its reference video. `record` has the request's fields by name.
+
+    An edit inherits the reference video's frame rate. Other requests use a reference video only as a guide.
+    """
     return body.is_edit or record["pipeline"] == "retake" or "mask" in record or "mask_video" in record
 
 

@@ -1,4 +1,6 @@
-"""Measure the miniature's shipped weights. Write the metrics to docs/quality.json, and contact sheets with their page docs/quality.md.
+"""Measure the quality of the miniature (the demo model) with its shipped weights.
+
+The metrics go to docs/quality.json. Some videos are also drawn as contact sheets (rows of frames), which docs/quality.md shows.
 
 Usage: python -m aiprod.training.miniature.quality.report [--count 100] [--only NAME ...]
 
@@ -40,20 +42,24 @@ from aiprod.training.miniature.world.scenes import SceneMix
 from aiprod_components.architectures import make_family
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 
-# Networks that plain text-to-video does not use. They are left out of the weights' digest.
+# docs/quality.json records a hash of the weights, to detect outdated metrics. The hash leaves out these networks, which
+# do not influence the frames of plain text-to-video.
 UNHASHED_NETWORKS = {"controls", "flow", "depth", "detail", "pose", "preview", "raft", "reward", "audio_vae", "sound_stream", "vocoder"}
 SHEET_FRAMES = 9  # frames of a video on its contact sheet
 DOCS = Path(__file__).parents[4] / "docs"
 
 
 def measure_prompt_following(examiner: Examiner, *, count: int, **fields: Any) -> tuple[Metrics, list[JudgedVideo]]:
-    """Measure prompt following on `count` held-out scenes. `fields` are a mix of scenes, or fields of the requests."""
+    """Generate a video for each of `count` held-out scenes, and measure how well the videos follow their prompts.
+
+    `examiner` generates and judges the videos. `fields` are added to each request, except `mix`, which selects the kind of scenes.
+    """
     samples = generate_held_out(examiner, count=count, **fields)
     return summarize(samples), samples
 
 
-# Each measure by name: (divisor, function). The function is run on `--count` / divisor clips, and returns metrics.
-# Some functions also return their videos, for contact sheets.
+# Each measure by name: (divisor, function). The function is run on `--count` / divisor clips, so a divisor of 4 means
+# a quarter of the clips. It returns metrics, and some functions also return their videos, for contact sheets.
 MEASURES: dict[str, tuple[int, Callable[..., Metrics | tuple[Metrics, list[JudgedVideo]]]]] = {
     "reconstruction": (1, measure_reconstruction),
     "english": (1, measure_prompt_following),
