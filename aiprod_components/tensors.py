@@ -1,7 +1,7 @@
 """Define the tensors that stages exchange: prompt embeddings, latents, audio and optical flow.
 
-They are on the CPU between stages; each stage moves them to its device. Planning needs only `values.py`, which does not
-import torch.
+Between stages, the tensors are on the CPU. Each stage moves them to its own device.
+Types that hold no tensors are in `values.py`, so that a request can be planned without importing torch.
 """
 
 import dataclasses
@@ -19,7 +19,8 @@ from torch import Tensor
 class PromptEmbeds:
     """An encoded prompt and, with guidance, the negative prompt. Families with audio have separate embeddings for audio.
 
-    S and N are the token counts of the prompt and the negative prompt. E and A are the widths of the embeddings.
+    S and N are the token counts of the prompt and the negative prompt. E is the width of the embeddings for video, and A
+    the width of those for audio.
     """
 
     embeds: Float[Tensor, "B S E"]
@@ -39,8 +40,10 @@ class PromptEmbeds:
 class Latents:
     """Normalized video latents and, in families with audio, unnormalized audio latents.
 
-    `noise_state` is the state of stage 1's random generator, in families whose stage 2 continues to draw from it.
-    `picture` is a small copy of an encoded input image; the technical check compares the video's first frame with it.
+    `audio` has A channels, L time steps and F frequency bins.
+    `noise_state` is the state of stage 1's random generator, for families whose stage 2 continues with that generator.
+    `picture` is set if the latents encode an input image, and is a small copy of that image. The check for defects in
+    the finished video compares the first frame with this copy.
     `score` is the reward model's score of a draft, from 0 to 1.
     """
 

@@ -1,7 +1,7 @@
 """Define the `aiprod` command and the table of its subcommands.
 
-A command's module is imported only when it is used, and imports torch or Ray only inside the
-functions that need them. So help, and commands that only call a server, start at once.
+A subcommand's module is imported only when the subcommand is used. These modules import torch or Ray only inside the
+functions that need them. So `--help` starts at once, and so do subcommands that only call a server.
 """
 
 from typing import Annotated, Any
@@ -15,7 +15,8 @@ HELP = """Make videos from prompts, on this machine or on a server.
 `aiprod serve` runs the included demo model, with a playground at http://127.0.0.1:8000.
 On a GPU, `aiprod serve wan2.2-5b` runs a real one.
 """
-# The commands, under their headings in the help. An entry is the command's MODULE:NAME below `aiprod.cli`, and its summary.
+# The subcommands, grouped by their headings in the help. Each entry has the place of the code, and a summary.
+# For example, "serving.serve:serve" is `serve` in the module `aiprod.cli.serving.serve`.
 SECTIONS = {
     "Getting started": {
         "serve": Entry("serving.serve:serve", "Run the server on this machine."),

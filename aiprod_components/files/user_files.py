@@ -1,11 +1,11 @@
 """Write a user's files atomically and durably, and never overwrite an input or somebody else's file.
 
-A command calls a `check_` function before it begins its work. Which one depends on who chose the name:
+A command calls a `check_` function before it begins its work, and writes the file afterwards. There are four cases:
 
-- The user named that very file: `check_output`, then `write_file`.
+- The user named the file: `check_output`, then `write_file`.
 - People may edit the file, such as a config or a model card: `check_unedited`, then `write_editable`.
-- The user named a folder, and we name what is in it: `check_folder`, then `write_file` or `replacing`.
-- We chose the name, beside the user's files: `write_new`, which takes another name if it must.
+- The user named a folder, and we name the files in it: `check_folder`, then `write_file` or `replacing`.
+- We chose the name, in a folder with the user's files: only `write_new`, which numbers the name if it is taken.
 """
 
 import errno
@@ -22,10 +22,10 @@ from typing import BinaryIO
 
 from aiprod_components.errors import InvalidRequestError
 
-# The name of the temporary file that `replacing` renames when it is complete.
+# `replacing` writes to a temporary file, and renames the file when it is complete. This matches the temporary name.
 PARTIAL_FILE_NAME = re.compile(r"\..*\.[0-9a-f]{8}\.partial", re.DOTALL)
 DESCRIPTOR_PATH = re.compile(r"/dev/std(out|err)|(/dev|/proc/[^/]+)/fd/\d+")  # paths that name an open file descriptor
-# The text of the last line that `write_editable` appends to a file. The hash of the rest of the file follows it.
+# `write_editable` ends a file with a comment: this text, followed by the hash of the rest of the file.
 CHECKSUM_PREFIX = "AIPROD replaces this file only while it is unedited. Checksum: "
 MAX_TEXT_BYTES = 20_000_000  # a larger file cannot be one of our text files, and is not read
 OVERWRITE_HINT = "move it away, or name another file"  # the default hint in errors about a file that would be replaced
@@ -33,8 +33,11 @@ COMMENTS = {".md": "<!-- {} -->", ".html": "<!-- {} -->"}  # comment syntax by f
 
 
 def check_output(path: Path, *, inputs: Iterable[Path | None] = (), field: str = "output") -> None:
-    """Raise InvalidRequestError if no file can be written there, or if it is one of the command's inputs."""
-    if _is_stream(path):
+    """Raise InvalidRequestError if no file can be written to `path`, or if `path` is one of the command's `inputs`.
+
+    `field` is the name of the option that the error refers to.
+    """
+    if _is_stream(path):  # such as /dev/stdout or a pipe, where no file is replaced
         return
     if path.is_dir():
         raise InvalidRequestError(f"{path} is a folder; name a file in it", field=field)
@@ -49,16 +52,16 @@ def check_output(path: Path, *, inputs: Iterable[Path | None] = (), field: str =
 
 
 def check_unedited(path: Path, *, way_out: str = OVERWRITE_HINT, field: str = "output") -> None:
-    """Raise InvalidRequestError if `write_editable` would replace what somebody else wrote."""
+    """Raise InvalidRequestError if the file at `path` was written or edited by somebody else. `way_out` ends the message."""
     if is_foreign(path):
         raise InvalidRequestError(f"{path} has been edited, or was not written by AIPROD, and would be replaced; {way_out}", field=field)
 
 
 def check_folder(folder: Path, *, names: Iterable[str], marks: Iterable[str] = (), field: str = "output") -> None:
-    """Raise InvalidRequestError if the folder has one of the `names` that we would write or delete, and is not ours.
+    """Raise InvalidRequestError if a command would replace or delete files in a folder that it did not create.
 
-    `names` and `marks` are glob patterns. A folder is ours if it has one of the `marks`: files that the command writes
-    first, and that no other program writes.
+    `names` are the files that the command writes or deletes. `marks` are files that the command writes first, and that no
+    other program writes. So a folder with a mark is the command's own, and is accepted. Both are glob patterns.
     """
     if folder.exists() and not folder.is_dir():
         raise InvalidRequestError(f"{folder} is a file; name a folder", field=field)

@@ -1,6 +1,6 @@
 """Cache LoRAs in GPU memory up to a budget, and evict them when that memory is needed.
 
-Evicting copies nothing back: a LoRA is copied from RAM again at its next use.
+The cache holds copies of LoRAs that are in RAM. So evicting only frees a copy, and the next use copies the LoRA again.
 """
 
 from collections.abc import Callable, Iterable
@@ -11,16 +11,21 @@ from aiprod_components.byte_cache import ByteCache
 from aiprod_components.lora.files import Lora, count_bytes
 from aiprod_components.lora.weight_changes import Change
 
-Placed = list[tuple[str, Change]]  # a LoRA's changes with their tensors on the device, each with its module's name
+# A LoRA's copy on the device, as pairs: a module's name, and the LoRA's change to that module, such as two low-rank factors.
+Placed = list[tuple[str, Change]]
 
 _all_caches = WeakSet["PlacedLoras"]()  # all caches of this process; `_lock` guards the set
 _lock = Lock()
 
 
 class PlacedLoras:
-    """Caches one network's LoRAs on its device, up to `max_bytes`. The LoRAs of the latest forward pass stay even beyond that."""
+    """Caches one network's LoRAs on its device, up to `max_bytes`.
+
+    The LoRAs that the current forward pass needs are kept even if they exceed `max_bytes`.
+    """
 
     def __init__(self, max_bytes: float) -> None:
+        # The keys are weak references (`ref`), so that this cache does not keep a LoRA alive in RAM.
         self._cached = ByteCache[ref[Lora], Placed](max_bytes)
         self._needed: set[ref[Lora]] = set()
         with _lock:
@@ -31,7 +36,7 @@ class PlacedLoras:
         self._needed = set(map(ref, loras))
 
     def get(self, lora: Lora, copy_to_device: Callable[[Lora], Placed]) -> Placed:
-        """Return a LoRA's copy on the device. If it is not cached, evict spare LoRAs as needed, and call `copy_to_device` to copy it."""
+        """Return a LoRA's copy on the device. On a cache miss, evict spare LoRAs as needed, and call `copy_to_device`."""
         if (placed := self._cached.get(ref(lora))) is None:
             self._cached.shrink(self._cached.max_bytes - lora.nbytes, needed=self._needed)
             placed = copy_to_device(lora)

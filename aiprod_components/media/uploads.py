@@ -1,4 +1,8 @@
-"""Validate all uploads of a request in a single sandbox process."""
+"""Validate all uploads of a request.
+
+Uploads are untrusted, so they are decoded in the sandbox, a child process without rights. One such process checks all
+uploads of the request, with one task for each upload.
+"""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -24,14 +28,15 @@ class Media:
     """A request's validated uploads, by field name."""
 
     images: dict[str, InputImage]
-    footage: dict[str, Footage]
+    footage: dict[str, Footage]  # the uploaded videos
     audio: dict[str, InputAudio]
 
 
 def check_media(*, images: Mapping[str, bytes], footage: Mapping[str, bytes], audio: Mapping[str, bytes] = MappingProxyType({})) -> Media:
-    """Check all uploads, given by field name. Uploads with equal bytes are checked only once.
+    """Check a request's images, videos (`footage`) and audio. Each argument maps a field's name to the uploaded bytes.
 
-    Raises InvalidMediaError if one is refused, or if the images together are too large.
+    Uploads with equal bytes are checked only once.
+    Raises InvalidMediaError if an upload is refused, or if the images together are too large.
     """
     image_tasks = _tasks(images, image_task)
     video_tasks = _tasks(footage, footage_task)
@@ -39,6 +44,7 @@ def check_media(*, images: Mapping[str, bytes], footage: Mapping[str, bytes], au
     if not image_tasks and not video_tasks and not audio_tasks:
         return Media({}, {}, {})
     with read_in_sandbox([*image_tasks.values(), *video_tasks.values(), *audio_tasks.values()], limits=CHECK_LIMITS) as answers:
+        # `answers` is the stream of the sandbox's replies. They must be read in the order of the tasks.
         checked_images = {data: image_from_answer(task, answers) for data, task in image_tasks.items()}
         checked_videos = {data: footage_from_answer(task, answers) for data, task in video_tasks.items()}
         checked_audio = {data: audio_from_answer(task, answers) for data, task in audio_tasks.items()}

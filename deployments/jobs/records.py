@@ -1,4 +1,4 @@
-"""Define the immutable records of jobs and claims, which the rest of the server passes around."""
+"""Define the immutable records that the server passes around: a job, and a claim (a dispatcher's right to run a job)."""
 
 from dataclasses import dataclass
 from typing import Any, Literal, NotRequired, TypedDict
@@ -6,6 +6,7 @@ from typing import Any, Literal, NotRequired, TypedDict
 from deployments.scheduling.job_priority import JobClass
 from deployments.scheduling.queue import TenantTurn
 
+# A job's statuses.
 QUEUED = "queued"
 IN_PROGRESS = "in_progress"
 COMPLETED = "completed"
@@ -13,26 +14,28 @@ FAILED = "failed"
 CANCELLED = "cancelled"
 LIVE = (QUEUED, IN_PROGRESS)
 FINAL = (COMPLETED, FAILED, CANCELLED)
-MAX_RETENTION_SECONDS = 7 * 86_400.0  # max retention of failed and cancelled jobs
+MAX_RETENTION_SECONDS = 7 * 86_400.0  # failed and cancelled jobs expire after this time at the latest, if jobs expire at all
 
 
 class Verdict(TypedDict):
     """Holds the moderator's decision on a job's texts or frames."""
 
     flagged: bool  # whether the content is refused
-    subject: str | None  # the name of the refused text or media, or None
+    subject: str | None  # names the text or media that was refused; None if nothing was
     categories: list[str]  # the reasons for the refusal
-    scores: dict[str, float]  # each label's highest score
+    scores: dict[str, float]  # for each label that the moderator scores, the highest score among all texts and frames
     checked: int  # the number of texts and frames that were checked
 
 
-# Keys of `Job.shown`, the dict with the part of a request that clients see.
-FINISHED_FROM = "finished_from_video_id"
-EXTENDED_FROM = "extended_from_video_id"
-STREAM_BROKEN = "stream_broken"  # set if the final video no longer begins with what was streamed
+# Keys of the dict `Job.shown`, which holds the details of a request that are shown to clients.
+FINISHED_FROM = "finished_from_video_id"  # the draft that this job finishes
+EXTENDED_FROM = "extended_from_video_id"  # the video that this job extends
+STREAM_BROKEN = "stream_broken"  # set if the final video does not begin with the frames that were streamed
 METADATA = "metadata"
 DEADLINE_SECONDS = "deadline_seconds"
-IS_PARTIAL = "is_partial"  # set if the request needs `allow_partial`; this key is never sent to clients
+# Set if some of the request's input could not be used in full, so that repeating the request needs `allow_partial`.
+# Unlike the other keys, this key is never sent to clients.
+IS_PARTIAL = "is_partial"
 
 
 class AppliedLora(TypedDict):

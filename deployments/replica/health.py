@@ -20,17 +20,20 @@ class State(Enum):
 
     SERVING = auto()  # the call runs
     UPDATING = auto()  # the call waits until the weights are swapped
-    BROKEN = auto()  # the call is refused, without costing its job an attempt, until Serve replaces the replica
+    # The call is refused until Serve replaces the replica. A refusal does not count as a failed attempt of the job.
+    BROKEN = auto()
 
 
 class Health:
-    """Holds the state of the replica `name`. A broken replica stays broken.
+    """Holds the state of a replica. `name` names the replica's stage in messages. A broken replica stays broken.
 
-    `probes` are functions that return an error message, or None if all is well. They run for each call and each
-    step, so they must be as cheap as reading a value.
+    The replica adds functions to the list `probes`. Each probe returns an error message, or None if all is well.
+    Probes run for each call and each step, so they must be as cheap as reading a value.
+
     `check_for_hang` is called every `period` seconds while there is work. Serve's own health checks are not enough,
     because they pause while Serve updates a replica.
-    `refuse_work` is called once, in any thread, with the reason why the replica is broken.
+
+    `refuse_work` is called once, when the replica breaks, with the reason. It may be called from any thread.
     """
 
     def __init__(self, name: str, *, check_for_hang: Callable[[], None], refuse_work: Callable[[str], None]) -> None:
@@ -42,8 +45,9 @@ class Health:
         self._lock = threading.Lock()
         self._reason: str | None = None  # why the replica is broken
         self._update: asyncio.Event | None = None  # exists during a weight update, and is set when the update ends
-        self._answers = set[asyncio.Future[None]]()  # one for each call that is not answered yet
-        self._watched = 0  # the number of open `watching` blocks; the timer runs while there are any
+        # One future for each call in progress. A weight update waits for all of these futures.
+        self._answers = set[asyncio.Future[None]]()
+        self._watched = 0  # the number of open `with self.watching()` blocks; `_timer` checks for hangs while there are any
         self._timer: asyncio.TimerHandle | None = None
 
     @property

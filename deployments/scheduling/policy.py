@@ -1,18 +1,19 @@
 """Choose which waiting call gets a replica's GPU next.
 
-Each rule chooses among the calls that the previous rule has left:
+Four rules apply in order. Each rule chooses among the calls that the previous rule has left:
 
-1. Class. Batch calls run only while no interactive call waits.
-2. Loaded weights. While some call needs a weight swap, one model family keeps the GPU for a limited number of jobs (a "round").
-3. Tenant. The tenant with the least GPU time, relative to its weight, goes first. A tenant's "lead" is how much more
-   of that time it has had than the least served tenant.
-4. Urgency, within that tenant: the time waited, plus the priority's head start, divided by the work left.
-   On a GPU that several stages share, urgency is computed for the whole job; elsewhere for the single call.
+1. Job class. The calls of batch jobs run only while no interactive call waits.
+2. Loaded weights. Swapping weights between RAM and the GPU is slow. So while some call needs a swap, one model family
+   keeps the GPU for a limited number of jobs, called a "round".
+3. Tenant. Each tenant's GPU time is divided by the tenant's fair-share weight, and the tenant with the least goes first.
+   A tenant's "lead" is how far its weighted time exceeds that of the least served tenant.
+4. Urgency, among that tenant's calls: (time waited + head start) / work left. The head start is the request's priority,
+   converted to seconds. On a GPU that several stages share, these times are the whole job's; elsewhere, the single call's.
 
-A call's `stage_id` is its stage, as FAMILY.STAGE. `state.py` defines the inputs.
+`state.py` defines the inputs. A call's `stage_id` names its stage, as FAMILY.STAGE.
 
-All functions are pure. A caller calls `choose`, does one piece of work, and records it with `charge`.
-Where a replica has several ranks, `ranks.py` divides them among the calls in this order.
+All functions are pure. A replica calls `choose`, does one piece of work, and records the work with `charge`.
+Where a replica has several ranks, `ranks.py` divides the ranks among the calls, in the order that this policy gives.
 """
 
 import math
@@ -23,10 +24,14 @@ from typing import TypeVar
 from aiprod_components.stage_table import SAMPLING_STAGES
 from deployments.scheduling.state import Account, Device, History, Round, Served, Waiting, WholeJob
 
-SLICE_SECONDS = 0.5  # a running job is preempted only when its tenant leads by this much: a switch moves states and LoRAs
-LINGER_SECONDS = 1.0  # how long a shared GPU idles for a job's next call, which is on its way
-MIN_UNFAIR_SECONDS = 30.0  # min time for which throughput may go before fairness
-UNFAIR_SWAPS = 10  # that time is also at least this many weight swaps long, so swaps take about 10% of the time at most
+# Another tenant preempts a running job only once the job's tenant is ahead by this much GPU time.
+# Switching jobs is not free: it moves sampler states and LoRAs.
+SLICE_SECONDS = 0.5
+LINGER_SECONDS = 1.0  # how long a shared GPU may idle, in the expectation that the last job sends its next call
+# To save weight swaps or to fill a batch, a call may go ahead of its fair turn, but only by a limited time. That limit is the
+# longer of MIN_UNFAIR_SECONDS and the duration of UNFAIR_SWAPS swaps. So swaps take at most about 10% of the time.
+MIN_UNFAIR_SECONDS = 30.0
+UNFAIR_SWAPS = 10
 
 W = TypeVar("W", bound=Waiting)
 
@@ -38,14 +43,14 @@ def choose(
     *,
     now: float,
 ) -> tuple[list[W], History]:
-    """Return a list of calls, and the new history. The first call goes next; the others may be batched with it.
+    """Return the calls to compute next, and the new history. The first call goes next; the others may be batched with it.
 
-    The list is empty while the device should wait for a call that is on its way.
+    The list is empty if the device should idle, to wait for the next call of the job that it served last.
     """
-    first_class = min(call.priority.job_class for call in calls)
+    first_class = min(call.priority.job_class for call in calls)  # interactive sorts before batch
     calls = [call for call in calls if call.priority.job_class == first_class]
-    new_history = level_leads(calls, history)
-    if any(call.stage_id in device.unloaded for call in calls):
+    new_history = level_leads(calls, history)  # shifts the leads, so that the least served waiting tenant is at 0
+    if any(call.stage_id in device.unloaded for call in calls):  # some call needs a weight swap
         calls, new_history = _choose_in_round(calls, new_history, device, now=now)
         changes_family = new_history.round.family != history.round.family
     else:
@@ -64,7 +69,7 @@ def choose(
 def rank(calls: Sequence[W], history: History, *, now: float) -> list[W]:
     """Sort calls whose weights are loaded by class, tenant and urgency."""
     by_urgency = sorted(calls, key=lambda call: -_urgency(call, call.priority.head_start, now))
-    return _sort_by_account(by_urgency, history)
+    return _sort_by_account(by_urgency, history)  # an account is a pair of a job class and a tenant
 
 
 def charge(history: History, call: Waiting, *, seconds: float, now: float) -> History:

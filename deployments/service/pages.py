@@ -27,12 +27,12 @@ class Page(TypedDict, Generic[Item]):
 
 
 def check_page(after: str | None, limit: int, order: str = "desc", *, max_limit: int = MAX_PAGE_SIZE) -> None:
-    """Raise InvalidRequestError unless these parameters can name a page."""
+    """Raise InvalidRequestError if a pagination parameter is invalid. `after` is the `last_id` of the previous page."""
     if not 1 <= limit <= max_limit:
         raise InvalidRequestError(f"limit must be 1 to {max_limit}, got {limit}", field="limit")
     if order not in ("asc", "desc"):
         raise InvalidRequestError(f"order must be asc or desc, got {shown(order)}", field="order")
-    if after is not None and "\0" in after:  # PostgreSQL cannot compare it
+    if after is not None and "\0" in after:  # PostgreSQL refuses text with a NUL character
         raise InvalidRequestError(f"after must be a page's last_id, got {shown(after)}", field="after")
 
 

@@ -1,7 +1,9 @@
-"""Run a queueing model as a discrete-event simulation.
+"""Simulate how jobs flow through a server's queues, event by event, so that the capacity planner can predict latencies.
 
-Each arriving job waits for one of the dispatcher's slots. Then each of its calls ("visits") is sent to its stage's
-queue as soon as its inputs are ready. `model.py` defines these terms.
+The dispatcher runs a limited number of jobs at a time, so an arriving job first waits for a free "slot". Then each of
+the job's calls (a "visit" to a stage) joins that stage's queue as soon as the call's inputs are ready.
+
+A "traffic class" is one kind of request; all jobs of a class make the same visits. `model.py` defines the inputs.
 """
 
 from collections import defaultdict, deque
@@ -27,34 +29,35 @@ class Job:
     """One simulated request."""
 
     number: int
-    kind: int  # index of its traffic class
+    kind: int  # index of the job's traffic class
     seconds: list[float]  # duration of each visit
     queued_at: float = 0.0
-    begun: float = 0.0  # when it got a slot
-    left: float = 0.0  # total seconds of its unfinished visits
+    begun: float = 0.0  # when the job got a slot
+    left: float = 0.0  # total seconds of the unfinished visits
     missing: list[int] | None = None  # for each visit, how many inputs it still waits for; set once the job has a slot
-    calls: list[Call] = field(default_factory=list[Call])  # its calls that are at their stages now
-    answered: int = 0  # the number of its visits that have finished
-    is_over: bool = False  # it has completed, or was cancelled
+    calls: list[Call] = field(default_factory=list[Call])  # the calls that are waiting or running at a stage now
+    answered: int = 0  # the number of finished visits
+    is_over: bool = False  # whether the job has completed or was cancelled
 
 
 class Simulation:
-    """Runs a queueing model once. `columns` has the arrivals, as arrays of their times and classes."""
+    """Runs a queueing model once. `columns` describes the arriving jobs, with arrays of arrival times and traffic classes."""
 
     def __init__(self, model: Model, columns: Columns) -> None:
         self._model = model
         self._columns = columns
-        # Clock 0 has a constant speed. Each machine with shared cores has a further clock, which slows down under load.
+        # Work is timed by virtual clocks. Clock 0 runs at constant speed. Clock i + 1 belongs to `model.machines[i]`, whose
+        # cores several stages share. That clock slows down while the stages want more cores than the machine has.
         self._clocks = [Clock(None), *map(Clock, model.machines)]
         self._api_clock = self._clocks[1 if model.machines else 0]  # the API runs on the first shared machine
         clocks = [self._clocks[0 if queue.machine is None else queue.machine + 1] for queue in model.queues]  # each queue's clock
-        gpus = defaultdict[int, GPU](list)
-        # The replicas of each queue, simulated by the class that suits it, each with its own seed.
+        gpus = defaultdict[int, GPU](list)  # by GPU index, the work that is running on that GPU; all stages share this dict
+        # One object for each queue simulates that queue's replicas. Each gets its own seed, and calls `_answer` when a call ends.
         self._stage_replicas = [
             _replicas_class_of(queue)(queue, clock, self._answer, seed=model.seed * len(clocks) + number, gpus=gpus)
             for number, (queue, clock) in enumerate(zip(model.queues, clocks, strict=True))
         ]
-        # For each traffic class and each of its visits: the indices of the visits that wait for it.
+        # `_dependants[kind][visit]` lists the visits that need this visit's result, in a job of the traffic class `kind`.
         self._dependants = [[_dependants_of(source, visits) for source in range(len(visits))] for visits in model.jobs]
         self._slots = dict.fromkeys(model.family, model.slots)  # free slots, by family
         self._unclaimed = {family: deque[Job]() for family in model.family}  # the jobs that wait for a slot

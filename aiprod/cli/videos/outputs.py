@@ -30,13 +30,15 @@ STDOUT = "-"
 # The output format to request for each file extension. A GIF is converted from an mp4.
 FORMATS = {GIF: "mp4", ".jpg": "jpeg"} | {f".{name}": name for name in ("mp4", "png", "jpeg", "webp", "m4a", "wav")}
 IMAGE_FORMATS = ("png", "jpeg", "webp")  # the output formats that are still images
-# The most words and characters of a file name that is derived from the prompt.
+# Without an output path, the file is named after the prompt. These are the limits of that name, in words and characters.
 MAX_WORDS = 8
 MAX_NAME_LENGTH = 60
-GIF_MAX_RATE = 50  # frames per second; browsers stretch frames shorter than 20 ms to 100 ms
-# Command parameters that name an output or are plain text. Any other parameter may name an input file, which must not be overwritten.
+GIF_MAX_RATE = 50  # max frames per second of a GIF; browsers show a frame that is shorter than 20 ms for 100 ms
+# An output must not overwrite an input file. So every argument of a command is treated as a possible input path, except
+# for these parameters, which hold an output path, plain text or a video's id.
 NOT_INPUTS = {"output", "out", "save", "prompt", "prompts", "negative_prompt", "video", "user", "metadata"}
-FILE_SEPARATORS = re.compile(r"[=,:]")  # separators around a file name in an argument, as in 16=middle.png and H100:8,report.json:2
+# An input path may be only a part of an argument, as in `16=middle.png` or `H100:8,report.json:2`.
+FILE_SEPARATORS = re.compile(r"[=,:]")
 
 
 def is_stdout(path: Path | None) -> bool:
@@ -44,7 +46,10 @@ def is_stdout(path: Path | None) -> bool:
 
 
 def check_media_output(path: Path | None, *, as_json: bool = False) -> None:
-    """Raise InvalidRequestError if no video can be written to `path`. `-` means stdout, and None a new file in the current folder."""
+    """Raise InvalidRequestError if no video can be written to `path`.
+
+    The path `-` means stdout, and None means a new file in the current folder. `as_json` says that `--json` was given.
+    """
     if path is None:
         if not os.access(os.curdir, os.W_OK):
             raise InvalidRequestError("the current folder is read-only; name a file in another one with -o", field="output")

@@ -11,21 +11,22 @@ from aiprod.kubernetes.overlay.pods import WEIGHTS_LABEL
 
 @dataclass(frozen=True)
 class Companions:
-    """The state of a RayService's companions: the objects that it depends on. Each is named KIND/NAME, such as `deployment/redis`.
+    """The state of a RayService's companions: the Kubernetes objects that the service depends on.
 
-    problems     what is wrong with each object that has a problem
-    downloads    the Jobs that are downloading weights now
-    failed_jobs  the cause of failure of each failed download Job, the newest last
+    Objects are named KIND/NAME, such as `deployment/redis`.
     """
 
-    problems: Mapping[str, str] = field(default_factory=dict[str, str])
-    downloads: Sequence[str] = ()
-    failed_jobs: Mapping[str, str] = field(default_factory=dict[str, str])
+    problems: Mapping[str, str] = field(default_factory=dict[str, str])  # object name -> what is wrong; healthy objects are absent
+    downloads: Sequence[str] = ()  # names of the Jobs that are downloading weights now
+    failed_jobs: Mapping[str, str] = field(default_factory=dict[str, str])  # download Job's name -> why it failed; newest last
 
     @property
     def is_downloading(self) -> bool:
-        """Whether a download is running. A Job whose pod cannot start does not count, since it never fails by itself."""
-        # The problem of a pod that cannot start begins with WAITING_PREFIX.
+        """Whether a download is running.
+
+        A Job whose pod cannot start does not count. Such a Job never fails, so it would seem to download for ever.
+        """
+        # If a Job's pod cannot start, the Job's entry in `problems` begins with WAITING_PREFIX.
         return any(not self.problems.get(job, "").startswith(WAITING_PREFIX) for job in self.downloads)
 
 
@@ -40,6 +41,7 @@ def read_companions(server: ApiServer, *, namespace: str, download: str | None =
     """
     core = f"/api/v1/namespaces/{quote(namespace)}"
     pods = sorted(server.items(f"{core}/pods"), key=_created)
+    # `visible_items` returns None if the user may not list that kind of object.
     claims = server.visible_items(f"{core}/persistentvolumeclaims") or []
     deployments = server.visible_items(f"/apis/apps/v1/namespaces/{quote(namespace)}/deployments") or []
     jobs = sorted(filter(_is_download, server.visible_items(jobs_path(namespace)) or ()), key=_created)

@@ -1,4 +1,7 @@
-"""Watch a RayService with its clusters, pods and ConfigMaps, and wake the idle supervisor when any of them changes."""
+"""Wake the supervisor of upgrades when a RayService, or one of its clusters, pods or ConfigMaps, changes.
+
+A "watch" is a long-running request to Kubernetes' API, which streams the changes to a collection of objects.
+"""
 
 from collections.abc import Mapping
 from threading import Event, Thread
@@ -12,7 +15,7 @@ RETRY_SECONDS = 3.0  # the pause before a watch that has ended or failed is open
 
 
 def watch_service(server: ApiServer, *, namespace: str, name: str) -> Event:
-    """Start watching in background threads, and return an event that they set at every change.
+    """Start watching the RayService `name` in background threads. Return an event that the threads set at every change.
 
     While a watch keeps failing, its thread sets the event every few seconds, so the supervisor falls back to polling.
     """
@@ -34,6 +37,8 @@ def _follow(server: ApiServer, path: str, selectors: Mapping[str, str], changed:
         try:
             for _ in server.watch(path, **selectors):
                 changed.set()
-        except KubernetesError:  # the woken supervisor meets and logs the same error, unless only the right to watch is missing
+        except KubernetesError:
+            # The error is not logged here. The woken supervisor makes its own requests, and logs the error if they fail too.
+            # They succeed if only the permission to watch is missing.
             changed.set()
         sleep(RETRY_SECONDS)

@@ -1,7 +1,7 @@
-"""Train a latent upsampler on pairs: latents of a clip at a low size or frame rate, and at a high one.
+"""Train a latent upsampler. Each training pair holds a clip's latents at a low size or frame rate, and at a high one.
 
-An upsampler may have a linear map beside its layers. That map is first fitted by least squares, to imitate bicubic
-upscaling.
+The upsampler's layers add a correction to a simple enlargement of the input. With `model.linear_map`, that enlargement is
+a linear map. Before training, the map is fitted by least squares to imitate bicubic upscaling of the frames.
 """
 
 from collections.abc import Sequence
@@ -23,18 +23,19 @@ from aiprod_components.models.aiprod_v2.upsampler import LatentUpsampler, Upsamp
 from aiprod_components.models.aiprod_v2.video_vae import VideoVAE, VideoVAEConfig
 from aiprod_components.models.checkpoint import load_model
 
-RIDGE = 1e-6  # L2 penalty of the linear map's fit
-FITTED_BATCHES = 32  # batches of latents on which the initial linear map is fitted
-FIT_NOISE = 0.1  # standard deviation of the noise added to those latents, so that the fit covers all directions
-SAMPLES_PER_INPUT = 4  # the fit uses at least this many samples per input dimension
+# Settings for fitting the linear map.
+RIDGE = 1e-6  # the L2 penalty
+FITTED_BATCHES = 32  # max batches of latents that the fit uses
+FIT_NOISE = 0.1  # standard deviation of noise added to these latents, so that they vary in every direction of the latent space
+SAMPLES_PER_INPUT = 4  # the fit uses at least this many samples per input dimension of the map
 
 
 class UpsamplerRecipe(BaseRecipe):
     """Configures an upsampler's training."""
 
     model: UpsamplerConfig
-    start_from: str | None = None  # component whose weights are the initial ones
-    blur: float  # standard deviation of the noise added to the input latents, since generated ones are imperfect
+    start_from: str | None = None  # name of a trained network to take the initial weights from
+    blur: float  # standard deviation of noise added to the input latents, to imitate the errors of generated latents
 
 
 class UpsamplerObjective(Objective[UpsamplerRecipe, LatentUpsampler]):
@@ -48,12 +49,13 @@ class UpsamplerObjective(Objective[UpsamplerRecipe, LatentUpsampler]):
     def prepare(self) -> None:
         """Fit the linear map, if the upsampler has one and is trained from scratch."""
         if self.recipe.model.linear_map and self.recipe.start_from is None:
+            # The fit decodes and encodes with the VAE's linear code, its PCA of pixel blocks (`linear_code.py`).
             linear_code = load_model(VideoVAE, VideoVAEConfig, self.workspace.weights / "vae").linear
-            if linear_code is None or self.model.steps != (1, 2, 2):
+            if linear_code is None or self.model.steps != (1, 2, 2):  # the upsampling factors of time, height and width
                 message = "model.linear_map is for doubling the sides of a VAE with a linear code; leave it out"
                 raise InvalidRequestError(message, field="model.linear_map")
-            numbers = range(min(self.recipe.batches, FITTED_BATCHES))
-            inputs = [self.source.draw(number, self.rng(number)).low.to(self.device) for number in numbers]
+            batch_numbers = range(min(self.recipe.batches, FITTED_BATCHES))
+            inputs = [self.source.draw(number, self.rng(number)).low.to(self.device) for number in batch_numbers]
             self.model.linear_map.copy_(interpolating_map(linear_code.to(self.device), inputs))
 
     def loss(self, step: int) -> dict[str, Tensor]:

@@ -28,7 +28,9 @@ def load_parts(
 ) -> dict[str, Any]:
     """Return all parts of a pipeline by name. Only the parts that this stage uses have weights. Raises CheckpointError.
 
-    `place` moves a newly loaded network to the device. It is not called for a network that another stage has loaded.
+    Stages in one process share their networks. `place` moves a newly loaded network to the device, and is not called for
+    a network that another stage has already loaded.
+
     `DiffusionPipeline.from_pretrained` is not used, because it would read the weights of all parts.
     """
 
@@ -41,7 +43,7 @@ def load_parts(
 
 
 def outline_parts(family: DiffusersFamily, own: Mapping[str, Any], *, device: torch.device) -> dict[str, Any]:
-    """Return a stage's own parts, and outlines of the others."""
+    """Return all parts of the pipeline by name: the parts in `own`, which the stage has loaded, and placeholders for the rest."""
     return {name: own[name] if name in own else _outline(family, name, device) for name in family.parts}
 
 
@@ -57,10 +59,11 @@ def load_part(family: DiffusersFamily, name: str) -> Any:
 
 
 def _outline(family: DiffusersFamily, name: str, device: torch.device) -> Any:
-    """Return a placeholder for another stage's part. Networks from transformers need none, since pipelines do not look at them.
+    """Return a placeholder for a part that belongs to another stage.
 
-    Of diffusers' own networks, pipelines read the config, dtype and device, and sometimes a small buffer. So each weight is a single number
-    here, expanded to the weight's shape.
+    A network from transformers becomes None, since the pipeline does not look at it in this stage.
+    From a diffusers network, pipelines read the config, dtype and device, and sometimes a small buffer. So that network is
+    built, but each weight is a single number, expanded to the weight's shape.
     """
     if not family.has_weights(name):
         return None if name.startswith("tokenizer") else load_part(family, name)

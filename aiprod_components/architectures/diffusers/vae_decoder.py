@@ -1,13 +1,16 @@
 """Decode latents with a diffusers model's own VAE, in tiles and on several ranks if needed, and yield the frames piece by piece.
 
-Normally `vae_tiles.py` chooses the tiles. They are decoded in rounds of one tile per rank, and frames are yielded as soon as the last round
-has made them.
+A tile is a rectangle of the frame that is decoded by itself, to save GPU memory. There are two ways to cut tiles.
 
-With `reference: true`, the VAE cuts its own "fixed" tiles. To divide these among ranks, its `decode` runs twice, each time with a stand-in
-for its decoder network:
+Chosen tiles are the normal way: `vae_tiles.py` chooses them to fit a memory budget. They are decoded in rounds, with one
+tile per rank in each round. Frames are yielded during the last round, as soon as they are complete.
 
-1. On every rank, the stand-in decodes and stores this rank's tiles, and gives the VAE only one pixel per tile to blend.
-2. On rank 0, the stand-in replays the tiles of all ranks, so the VAE blends exactly what it would have blended alone.
+Fixed tiles are those that diffusers' VAE cuts and blends itself, for example with the option `reference: true`. To divide
+them among ranks, the VAE's `decode` runs twice, each time with a stand-in for the VAE's decoder network:
+
+1. On every rank, the stand-in decodes and stores this rank's tiles. It returns only one pixel per tile to the VAE, whose
+   result is discarded.
+2. On rank 0, the stand-in returns the stored tiles of all ranks. So the VAE blends exactly what it would have blended alone.
 """
 
 import copy
@@ -44,18 +47,18 @@ from aiprod_components.stages.video_file import Pixels, in_bytes
 from aiprod_components.tensors import TensorTree
 from aiprod_components.values import VideoShape
 
-# The tiles follow from a memory budget. These budgets force the values `always` and `never` of the option `tiling`.
+# The option `tiling` works through the memory budget. A budget of zero always needs tiles, and an infinite budget never does.
 FORCED_BUDGETS = {
     "always": NO_BUDGET,
     "never": MemoryBudget(math.inf, math.inf),
 }
-# The class names of the VAEs that several ranks can decode together. Their tiles are independent of each other, and
-# they call their decoder network in the way that the stand-in (`_OwnTiles`) expects.
+# The class names of the VAEs that several ranks can decode together. These VAEs decode each tile independently, and
+# call their decoder network in the way that the stand-in (`_OwnTiles`) expects.
 MULTI_RANK_VAES = {name for name, _ in VAES}
 
 
 class DiffusersVAEDecoder(MultiRankDecoder):
-    """The VAE decoder stage. `_local` is this process's `TiledVAE`."""
+    """The VAE decoder stage. `self._local`, which the base class sets, is the `TiledVAE` that holds this process's VAE."""
 
     def __init__(self, family: DiffusersFamily, *, device: torch.device, ranks: Ranks | None = None) -> None:
         """Load the VAE. With `ranks`, other processes decode some of the tiles. Raises ConfigError if this VAE cannot do that."""
@@ -65,21 +68,25 @@ class DiffusersVAEDecoder(MultiRankDecoder):
         self._tiling = family.options.tiling
         self._rank_count = 1 if ranks is None else ranks.count
         self._budget = FORCED_BUDGETS.get(self._tiling) or memory_budget_of(family, device)
-        # Our own tiles need the VAE's memory footprint (`vae_kind_of`). The VAE's fixed tiles are used without it, with
-        # `reference`, and with `tiling: always` on a VAE that cannot decode one latent frame at a time.
+        # Fixed tiles are used in three cases:
+        # - The option `reference` is set.
+        # - The VAE's memory use is unknown (`vae_kind_of` returns None), so we cannot choose tiles for a budget.
+        # - `tiling` is "always", and the VAE cannot decode one latent frame at a time (`streams`).
         can_choose = not family.options.reference and vae_kind_of(self._local.vae) is not None
         self._has_fixed_tiles = not can_choose or (self._tiling == "always" and not self._local.streams)
 
     def vae_frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
         """Yield decoded frames, a few at a time."""
-        (clip,) = call.clips
+        (clip,) = call.clips  # the latents; a call for these models has exactly one clip
         decode = self._decode_fixed if self._has_fixed_tiles else self._decode_chosen
         for decoded in decode(cast(TensorTree, clip), call.video, progress):
-            # With an even number of latent frames, CogVideoX decodes the first one to four frames instead of one. Drop the extra ones.
-            yield from in_bytes(decoded[:, :, -call.video.num_frames :])
+            # Keep only the last `num_frames` frames. With an even number of latent frames, CogVideoX returns too many:
+            # it decodes the first latent frame to four frames instead of one.
+            yield from in_bytes(decoded[:, :, -call.video.num_frames :])  # converts to uint8
 
     def normalized(self, clip: object) -> Float[Tensor, "1 C T h w"]:
-        """Undo the scaling by which the pipeline has prepared the latents for its VAE."""
+        """Return a clip's normalized latents, for the tiny decoder. The pipeline had denormalized them for the full VAE."""
+        # A clip holds the (args, kwargs) for the VAE's `decode`. The first argument is the latents.
         (latents, *_), _ = cast(TensorTree, clip).open(CPU)
         return normalize(self._local.vae, latents)
 

@@ -1,7 +1,7 @@
 """Read and check the metadata of a diffusers model folder: its configs, the headers of its weight files, and its licence.
 
-The weights themselves are never read, because this runs whenever a config is checked or a replica starts. Files that diffusers would not
-load are ignored: a folder may also hold weights in other formats.
+These checks run whenever a server config is checked or a replica starts. To be fast, they never read the weights themselves.
+A folder may also hold weights in other formats, so files that diffusers would not load are ignored.
 """
 
 import json
@@ -25,8 +25,8 @@ UNKNOWN_LICENCE = "not said in the checkpoint's folder; see the terms under whic
 # The prefixes of weight file names, in transformers and in diffusers.
 TRANSFORMERS_STEM = "model"
 DIFFUSERS_STEM = "diffusion_pytorch_model"
-# The parts that the transformers library loads, by name prefix. A part is a subfolder with one component, such as
-# `vae`.
+# A "part" is a subfolder with one component, such as `vae`. The parts whose names begin with these prefixes are loaded
+# by the transformers library.
 TRANSFORMERS_PARTS = ("text_encoder", "image_encoder")
 
 # The config file of each part that has no weights, by the prefix of the part's name.
@@ -38,15 +38,16 @@ CONFIG_FILES = {
     "feature_extractor": "preprocessor_config.json",
 }
 
-# Quantized formats that diffusers cannot load, each with the suffixes of its scale tensors. The first match names the format.
+# Quantized formats that diffusers cannot load. A format is recognized by the endings of its scale tensors' names.
+# If several formats match, the error message names the first.
 SCALED_FORMATS = {"NVFP4": (".weight_scale_2",), "scaled fp8": (".weight_scale", ".scale_weight", "scaled_fp8")}
-PRECISIONS = ("F64", "F32", "F16", "BF16")  # accepted dtypes; casting any other would change what its values mean
+PRECISIONS = ("F64", "F32", "F16", "BF16")  # accepted dtypes of weights; other dtypes hold quantized values, which a cast would corrupt
 UNUSED_INTEGER_TENSORS = ("position_ids", "num_batches_tracked")  # integer tensors that no computation uses, so their dtype does not matter
 
-# Files that transformers would load instead of the weights beside them, or on top of them.
+# Patterns of files that are refused, because transformers would load them instead of a part's weights, or on top of them.
 OVERRIDING_FILES = ("adapter_config.json", "shard-?????-model-*.safetensors")
 GGUF = ".gguf"
-# A hint that several error messages end with.
+# A hint at the end of several error messages: the model's arg `transformer` can name a single file, even a quantized one.
 SINGLE_FILE_HINT = "for a transformer name the file as the family's arg transformer"
 BYTE_ORDER_MARK = b"\xef\xbb\xbf"
 # The JSON files that may begin with a byte order mark. The libraries refuse one in any other file.

@@ -1,6 +1,7 @@
 """Load networks, tokenizers and single tensors from a diffusers folder.
 
-The networks are diffusers' and transformers' own. Code and pickles in a folder are never executed, whatever its configs ask for.
+The network classes come from the libraries diffusers and transformers. Code and pickles in a model's folder are never
+executed, whatever the folder's configs ask for.
 """
 
 import re
@@ -18,10 +19,12 @@ from aiprod_components.architectures.hf.folder import open_weights, weight_files
 from aiprod_components.errors import CheckpointError
 from aiprod_components.models.text.tokenizer_files import read_tokenizer
 
-# Always PyTorch's own attention: a config could name an implementation that transformers would download and run.
+# Always use PyTorch's own attention. Otherwise a config could name an implementation that transformers would download and run.
 ATTENTION_IMPLEMENTATION = "sdpa"
-UNUSED_GATE_LAYERS = re.compile(r"\.to_gate_compress\.")  # the gate layers of Video Sparse Attention, which dense attention does not need
-# Our error message for each kind of problem that the libraries only list in their loading report.
+# Matches the weights of the gate layers that Video Sparse Attention adds. Dense attention does not use these layers,
+# so problems with their weights are ignored.
+UNUSED_GATE_LAYERS = re.compile(r"\.to_gate_compress\.")
+# The libraries load a checkpoint even if its weights do not fit, and only list the problems. We raise an error with these messages.
 LOAD_ERRORS = {
     "missing_keys": "lacks {name}, which would be random numbers",
     "unexpected_keys": "holds {name}, for which its config.json has no place",
@@ -30,7 +33,10 @@ LOAD_ERRORS = {
 
 
 def network_class(library: str, name: str) -> Any:
-    """Import a class as `model_index.json` names it. Any `library` but diffusers and transformers is a module of `diffusers.pipelines`."""
+    """Import a class by the library and class name that `model_index.json` gives.
+
+    A `library` other than diffusers and transformers is a module of `diffusers.pipelines`, such as "ltx2".
+    """
     module = library if library in ("diffusers", "transformers") else f"diffusers.pipelines.{library}"
     return getattr(import_module(module), name)
 
@@ -45,9 +51,11 @@ def load_network(
 ) -> nn.Module:
     """Load a network for inference. Raises CheckpointError when weights are missing or do not fit.
 
-    `path` is the network's folder, and `kind` its library and class name. If `used_submodule` names a submodule, only that
-    submodule's weights must be complete. To load a transformers network from a single file instead, pass the file as
-    `path`, and the folder of its config and the file's tensors as `given`.
+    `path` is the network's folder, and `kind` is (library, class name). If `used_submodule` names a submodule, only that
+    submodule's weights must be complete.
+
+    A transformers network can also be loaded from a single file. Then `path` is that file, and `given` is the pair
+    (folder with the network's config, tensors read from the file).
     """
     library, name = kind
     options: dict[str, Any] = (

@@ -27,8 +27,8 @@ GEMMA: Sizes = {
         "sliding_window": 1024,
     }
 }
-# The two tables below describe each part of the published models: its library, its class, and the config values that
-# differ from the class's defaults. The early version is 2.0, and the late ones are 2.3 and 2.5.
+# EARLY_VERSION_PARTS describes LTX-2 version 2.0, and LATE_VERSION_PARTS versions 2.3 and 2.5. Each maps a network's name to
+# (library, class, the config values that differ from the class's defaults). The library "ltx2" is `diffusers.pipelines.ltx2`.
 EARLY_VERSION_PARTS: Mapping[str, tuple[str, str, Sizes]] = {
     "text_encoder": ("transformers", "Gemma3ForConditionalGeneration", GEMMA),
     "connectors": ("ltx2", "LTX2TextConnectors", {"rope_type": "split"}),
@@ -38,7 +38,7 @@ EARLY_VERSION_PARTS: Mapping[str, tuple[str, str, Sizes]] = {
     "vocoder": ("ltx2", "LTX2Vocoder", {}),
     "latent_upsampler": ("ltx2", "LTX2LatentUpsamplerModel", {}),
 }
-# The config flags that the transformer of the later versions turns on.
+# The config flags that are turned on in the transformer of versions 2.3 and 2.5.
 LATE_VERSION_FLAGS: Sizes = dict.fromkeys(
     ("gated_attn", "audio_gated_attn", "cross_attn_mod", "audio_cross_attn_mod", "perturbed_attn"), True
 )

@@ -1,6 +1,7 @@
 """Find the step count, flow shift and attention sparsity that a distilled few-step transformer was trained with.
 
-They come from the JSON settings file that FastVideo publishes with its models, or else from the weight file's name.
+These values come from the JSON settings file that the FastVideo project publishes with its models. Without that file,
+they are guessed from the weight file's name.
 """
 
 import re
@@ -14,8 +15,9 @@ from aiprod_components.lora.names import steps_in_name
 
 SETTINGS_FILE = "fastvideo_inference.json"  # at the top of FastVideo's model folders
 GATE_LAYER = "to_gate_compress"  # the layer that sparse attention adds to each block
-USUAL_SPARSITY = 0.9  # the fraction of keys that sparse attention skips, if the model does not state it
-# Settings that change how the model must be computed, each with the only supported value. None means it must be absent.
+USUAL_SPARSITY = 0.9  # the fraction of attention keys that sparse attention skips, if the model does not state it
+# Entries of the settings file for which AIPROD implements only one value. An absent entry is always accepted.
+# `pdd_steps` asks for parallel decoding, which is not implemented at all. "vsa" is Video Sparse Attention.
 SUPPORTED_VALUES = {"pdd_steps": None, "vsa_tile_size": 64, "transformer_component": "transformer", "guidance_scale": 1}
 
 
@@ -33,9 +35,11 @@ class Distillation(BaseModel, frozen=True, populate_by_name=True):
 
 
 UNDISTILLED = Distillation()
-# FastH3 is FastVideo's distillation of MiniMax-H3. Its single files have no settings file, so they are recognized by name.
+# FastH3 is FastVideo's distillation of MiniMax-H3. When its weights come as a single file, there is no settings file.
+# So the model is recognized by the file's name.
 FAST_H3_V2 = Distillation(num_inference_steps=8, flow_shift=10.0, sparsity=0.8)
-FAST_H3_NAME = re.compile(r"^(?!.*dense).*fasth3", re.IGNORECASE)  # a sparse FastH3; some preview releases are named dense
+# Matches FastH3 with sparse attention. It excludes names with "dense", which some preview releases have.
+FAST_H3_NAME = re.compile(r"^(?!.*dense).*fasth3", re.IGNORECASE)
 FAST_H3_V2_NAME = re.compile(r"fasth3.*8[ _-]?step[ _-]?v2", re.IGNORECASE)
 
 

@@ -1,4 +1,7 @@
-"""Walk the boxes of an mp4, AVIF or HEIC file (ISO/IEC 14496-12). Runs in the sandbox, without FFmpeg."""
+"""Read the structure of an mp4, AVIF or HEIC file without FFmpeg. This code runs in the sandbox that checks uploads.
+
+Such a file consists of nested "boxes" (ISO/IEC 14496-12). Each box has a size, a four-letter type, and content.
+"""
 
 import io
 from collections.abc import Iterator
@@ -9,9 +12,9 @@ File = io.BytesIO | io.FileIO
 
 
 def walk_boxes(file: File, begin: int, end: int) -> Iterator[tuple[bytes, int, int]]:
-    """Yield each box between the byte offsets `begin` and `end`: its type, and the offsets of its content's start and end.
+    """Yield (type, content start, content end) for each box between the byte offsets `begin` and `end`.
 
-    Stops after `MAX_BOXES`.
+    Boxes nested in these boxes are not yielded. The walk stops after `MAX_BOXES` boxes.
     """
     for _ in range(MAX_BOXES):
         if begin + 8 > end:
@@ -25,10 +28,12 @@ def walk_boxes(file: File, begin: int, end: int) -> Iterator[tuple[bytes, int, i
         if size == 1:
             size = int.from_bytes(header[8:])
             content = begin + 16
+        # Move on to the next box, which begins where this box ends.
         begin = min(begin + size, end) if size >= 8 else end
         yield header[4:8], content, begin
 
 
 def find_boxes(file: File, begin: int, end: int) -> dict[bytes, tuple[int, int]]:
-    """Return where the content of the first box of each type begins and ends, in this part of a file."""
+    """Return (content start, content end) by box type, for the boxes between the byte offsets `begin` and `end`."""
+    # The list is reversed so that, of several boxes of one type, the first box is kept.
     return {kind: (content, after) for kind, content, after in reversed(list(walk_boxes(file, begin, end)))}

@@ -15,10 +15,10 @@ from torch import Tensor, nn
 from aiprod_components.models.configs import TextEncoderConfig
 
 EPSILON = 1e-6  # added to the mean square in the RMS norm
-# T5 learns one attention bias for each bucket of distances between tokens.
-BUCKETS = 16  # buckets of relative positions, in each direction
-EXACT_DISTANCES = 8  # each distance below this has its own bucket; above it the buckets widen logarithmically
-MAX_DISTANCE = 128  # distances from this on share the last bucket
+# T5 sorts the distances between tokens into buckets, and learns an attention bias for each bucket.
+BUCKETS = 16  # buckets for keys before the query; keys after the query have as many again
+EXACT_DISTANCES = 8  # each smaller distance has its own bucket; for larger distances, the buckets widen logarithmically
+MAX_DISTANCE = 128  # all distances of at least this many tokens are in the last bucket
 
 
 def distance_buckets(length: int, device: torch.device) -> Int[Tensor, "S S"]:
@@ -26,12 +26,15 @@ def distance_buckets(length: int, device: torch.device) -> Int[Tensor, "S S"]:
     positions = torch.arange(length, device=device)
     offsets = positions[None, :] - positions[:, None]
     distances = offsets.abs()
-    growth = torch.log(distances.clamp(min=EXACT_DISTANCES) / EXACT_DISTANCES) / math.log(MAX_DISTANCE / EXACT_DISTANCES)
-    widening = (EXACT_DISTANCES + (growth * (BUCKETS - EXACT_DISTANCES)).long()).clamp(max=BUCKETS - 1)
-    return torch.where(distances < EXACT_DISTANCES, distances, widening) + BUCKETS * (offsets > 0)
+    # `log_fraction` is 0 at EXACT_DISTANCES and 1 at MAX_DISTANCE.
+    log_fraction = torch.log(distances.clamp(min=EXACT_DISTANCES) / EXACT_DISTANCES) / math.log(MAX_DISTANCE / EXACT_DISTANCES)
+    far_buckets = (EXACT_DISTANCES + (log_fraction * (BUCKETS - EXACT_DISTANCES)).long()).clamp(max=BUCKETS - 1)
+    # Keys after the query use the second set of buckets.
+    return torch.where(distances < EXACT_DISTANCES, distances, far_buckets) + BUCKETS * (offsets > 0)
 
 
 def _linear(inputs: int, outputs: int, *, shrink: float = 1.0) -> nn.Linear:
+    """Return a linear layer without bias, initialized as in T5. `shrink` multiplies the initial weights."""
     layer = nn.Linear(inputs, outputs, bias=False)
     nn.init.normal_(layer.weight, std=shrink * inputs**-0.5)
     return layer
@@ -50,7 +53,10 @@ class _Norm(nn.Module):
 
 
 class _Attention(nn.Module):
-    """Self-attention that does not scale its scores. As in T5, the query weights are initialized smaller instead."""
+    """Self-attention that does not scale its scores. As in T5, the query weights are initialized smaller instead.
+
+    With `has_bias`, this layer holds the table of position biases, which all layers share.
+    """
 
     def __init__(self, config: TextEncoderConfig, *, has_bias: bool) -> None:
         super().__init__()

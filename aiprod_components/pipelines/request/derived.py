@@ -1,7 +1,9 @@
 """Derive a new request from that of an earlier video: a remix with another prompt, or an extension.
 
-An extension is simply the request for the longer video. Its first chunks have the same step identities as the source's,
-so their results come from the result cache.
+A long video is generated in consecutive chunks. `prompt` is for the first chunk, and `next_prompts` for the later chunks.
+
+An extension is simply the request for the whole longer video. The steps of its first chunks are identical to those of the
+earlier video, so their results come from the result cache.
 """
 
 from aiprod_components.errors import InvalidRequestError
@@ -20,15 +22,17 @@ def remix_request(request: VideoRequest, *, prompt: str) -> VideoRequest:
 def extend_request(request: VideoRequest, *, prompt: str, num_frames: int, family: Family) -> VideoRequest:
     """Return the request for a longer video: the request's own chunks, then `num_frames` more frames with `prompt`.
 
-    `num_frames` is rounded down to whole latent frames, and counts frames before `double_frame_rate` doubles them.
+    `num_frames` is rounded down to a multiple of `family.grid.time`, the number of frames per latent frame.
+    If the request has `double_frame_rate`, `num_frames` counts the frames before the doubling.
+
     Raises InvalidRequestError if the rounding leaves no frames, if the video would be too long, or for an invalid
     prompt.
     """
-    if not request.has_images:
+    if not request.has_images:  # the result has no frames, only audio
         raise InvalidRequestError("extends: an audio file cannot be extended; ask for a longer one with the same seed", field="extends")
     if not isinstance(request, Chunked):
         raise InvalidRequestError(f"extends: a video of {request.pipeline} cannot be extended; ask for a longer one", field="extends")
-    prompt = remix_request(request, prompt=prompt).prompt  # only to validate the prompt
+    prompt = remix_request(request, prompt=prompt).prompt  # validates the prompt, which `model_copy` below would not do
     check_text(prompt, family=family, field="prompt")
     added_frames = num_frames - num_frames % family.grid.time
     max_added = family.limits.max_frames - request.num_frames
@@ -36,7 +40,9 @@ def extend_request(request: VideoRequest, *, prompt: str, num_frames: int, famil
         raise InvalidRequestError(
             _length_error_message(num_frames, max_added=max_added, request=request, family=family), field="num_frames"
         )
+    # `extends` lists the lengths, in frames, of all earlier videos that the new video continues.
     longer = {"num_frames": request.num_frames + added_frames, "extends": (*request.extends, request.num_frames), "output_format": "mp4"}
+    # The existing chunks keep their prompts, and the added frames get the new prompt.
     return request.model_copy(update=longer | {"next_prompts": (*request.chunk_prompts(family)[1:], prompt)})
 
 

@@ -8,11 +8,14 @@ from itertools import product
 
 Size = tuple[int, int]  # width and height
 
-ASPECT_TOLERANCE = 0.05  # aspect ratios count as equal if their logarithms differ by at most this
-SHAPE_WEIGHT = 2  # when a size is chosen for an upload, cropping 1 % of the upload counts as much as a 2 % change of the area
-LARGE_CROP = 0.15  # a crop counts as large from this fraction of the width or height
-MAX_GROWTH = 3  # max factor by which the area may grow if no size within it has nearly the upload's aspect ratio
-# OpenAI's clients offer only these sizes, so they get the nearest supported size even if they exceed a model's limits.
+ASPECT_TOLERANCE = 0.05  # aspect ratios count as equal if their logarithms differ by at most this, or about 5 %
+# The next three constants apply when a video's size is chosen to suit an uploaded image or video. The size should have
+# the upload's aspect ratio, so that little is cropped, and should stay within a target area.
+SHAPE_WEIGHT = 2  # cropping 1 % of the upload is as bad as missing the target area by 2 %
+LARGE_CROP = 0.15  # a crop is large if it removes more than this fraction of the width or height
+MAX_GROWTH = 3  # to avoid a large crop, the area may be up to this many times the target
+# OpenAI's clients offer only these sizes. If a model's limits exclude such a size, the request is not refused, but gets
+# the nearest supported size.
 OPENAI_SIZES = {
     *((1280, 720), (1536, 1024), (1792, 1024)),
     *((720, 1280), (1024, 1536), (1024, 1792)),
@@ -42,9 +45,10 @@ class Sizes:
         )
 
     def nearest(self, width: int, height: int) -> Size:
-        """Return the supported size with the nearest area among those of about this aspect ratio.
+        """Return the supported size that is most like `width` x `height`.
 
-        If there are none, return the size with the nearest aspect ratio.
+        Among the sizes with about the same aspect ratio, the nearest area wins. If there is no such size, the nearest
+        aspect ratio wins.
         """
 
         def distance(size: Size) -> tuple[float, float]:

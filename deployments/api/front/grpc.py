@@ -1,6 +1,7 @@
-"""Apply admission control to gRPC calls, and send their files, inside Serve's proxy.
+"""Wrap the gRPC handlers of Serve's proxy, to add admission control and to send large files from the proxy itself.
 
-The config names `add_video_service` in `grpc_servicer_functions`, instead of the function that protoc generates.
+Serve registers a gRPC service by calling the functions that its config lists in `grpc_servicer_functions`. Usually that
+is a function that protoc has generated. Our config lists `add_video_service` instead, which installs the wrappers.
 """
 
 import asyncio
@@ -33,9 +34,10 @@ from deployments.service.problems import problem_of
 
 SERVICE = pb.DESCRIPTOR.services_by_name["VideoService"]
 HEALTH_RPC = "Health"  # the RPC of health checks, which have their own admission queue
-# RPCs that may block for a long time before they send their first message.
+# RPCs that may wait for a long time before they send their first message. Admission control is told so, because it
+# counts a request as active until the response begins.
 BLOCKING_RPCS = ("CancelVideo", "GenerateImages", "StreamVideo", "CreateVideos", "FollowVideos")
-# The kind of an RPC, as gRPC and Serve name it, by whether the client streams and whether the server does.
+# The name that gRPC and Serve give to each kind of RPC. The key is (the client streams, the server streams).
 RPC_KINDS = {
     (False, False): "unary_unary",
     (False, True): "unary_stream",
@@ -43,7 +45,8 @@ RPC_KINDS = {
     (True, True): "stream_stream",
 }
 
-# Serve's handler of an RPC. It takes the request or requests and the context, and returns or yields serialized messages.
+# Serve's handler of an RPC. Its arguments are the request (or a stream of requests) and gRPC's context.
+# It returns or yields serialized messages.
 Forward = Callable[[Any, Any], Any]
 
 
@@ -52,16 +55,18 @@ def add_video_service(servicer: object, server: grpc.aio.Server) -> None:
     if is_behind_haproxy():  # HAProxy replaces Serve's proxy, so the service is registered unchanged
         add_VideoServiceServicer_to_server(servicer, server)
         return
-    # Use private methods of Serve's gRPC server, whose names are in `ray_internals`, to put our handlers around Serve's.
+    # Serve offers no public way to wrap its handlers, so we call private methods, whose names are in `ray_internals`.
+    # This call stops Serve from replacing our service's handlers with its own.
     getattr(server, ray_internals.keep_handlers)(SERVICE.full_name)
     address = _listen_on_own_host(server)
-    logging.getLogger("asyncio").addFilter(_should_log)
+    logging.getLogger("asyncio").addFilter(_should_log)  # hides a harmless traceback when a client cancels a stream
 
     def forward_of(rpc: MethodDescriptor) -> Forward:
         """Return Serve's own handler of an RPC, which forwards the call to an ingress."""
-        kind = ray_internals.grpc_kind.load()(_kind_of(rpc))
+        kind = ray_internals.grpc_kind.load()(_kind_of(rpc))  # converts the name from RPC_KINDS to Serve's enum
         return getattr(server, ray_internals.make_handler)(f"/{SERVICE.full_name}/{rpc.name}", kind)
 
+    # The "front" holds this proxy's admission queues.
     server.add_generic_rpc_handlers([front_handlers(get_process_front(), forward_of, address=address)])
 
 

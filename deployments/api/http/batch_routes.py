@@ -1,4 +1,4 @@
-"""Define the HTTP routes for files and batches, compatible with OpenAI's API. Each calls one operation of the batch service."""
+"""Define the HTTP routes for files and batches, compatible with OpenAI's API. Each route calls one method of `BatchService`."""
 
 from collections.abc import AsyncGenerator
 from typing import Annotated, Literal
@@ -31,9 +31,14 @@ FORM_OVERHEAD_BYTES = 10_000  # bytes that an upload's form may have in addition
 
 FileId = Annotated[str, Path(description="The file's id.")]
 BatchId = Annotated[str, Path(description="The batch's id.")]
-After = Annotated[str | None, Query(description="Return those after this id: the previous page's `last_id`.")]
+After = Annotated[str | None, Query(description="The previous page's `last_id`. The list continues after that item.")]
 BatchIdempotencyKey = Annotated[
-    str | None, Header(min_length=1, max_length=MAX_IDEMPOTENCY_KEY_LENGTH, description="The same key and body return the same batch.")
+    str | None,
+    Header(
+        min_length=1,
+        max_length=MAX_IDEMPOTENCY_KEY_LENGTH,
+        description="Makes a retry safe: a request with the same key and body returns the same batch.",
+    ),
 ]
 
 
@@ -44,25 +49,27 @@ class BatchRoutes:
         self._service = service
 
     def routes(self) -> list[Route]:
-        file = {JSON: schema_ref("File")}
-        batch = {JSON: schema_ref("Batch")}
-        form = {"requestBody": {"required": True, "content": {FORM: {"schema": schema_ref("FileForm")}}}}
+        """Return the routes, each with the scope (READ or WRITE) that an API key needs, and its OpenAPI description."""
+        file_schema = {JSON: schema_ref("File")}
+        batch_schema = {JSON: schema_ref("Batch")}
+        form_body = {"requestBody": {"required": True, "content": {FORM: {"schema": schema_ref("FileForm")}}}}
+        # Each route's responses: the content on success, followed by the HTTP statuses of the route's errors.
         files = openapi_responses({JSON: schema_ref("FilePage")}, 404)
         deleted = openapi_responses({JSON: schema_ref("DeletedFile")}, 404, 409)
         content = openapi_responses(dict.fromkeys((JSON_LINES, BYTES), BINARY_SCHEMA), 404)
-        created = openapi_responses(batch, *BODY_ERRORS, 404, 422, 507)
+        created = openapi_responses(batch_schema, *BODY_ERRORS, 404, 422, 507)
         batches = openapi_responses({JSON: schema_ref("BatchPage")}, 404)
-        cancelled = openapi_responses(batch, 404, 409)
+        cancelled = openapi_responses(batch_schema, 404, 409)
         results = openapi_responses({JSON: schema_ref("BatchResults")}, 404)
         return [
-            Route("POST", "/v1/files", self.create_file, WRITE, openapi_responses(file, *BODY_ERRORS, 507), form),
+            Route("POST", "/v1/files", self.create_file, WRITE, openapi_responses(file_schema, *BODY_ERRORS, 507), form_body),
             Route("GET", "/v1/files", self.list_files, READ, files),
-            Route("GET", "/v1/files/{file_id}", self.get_file, READ, openapi_responses(file, 404)),
+            Route("GET", "/v1/files/{file_id}", self.get_file, READ, openapi_responses(file_schema, 404)),
             Route("DELETE", "/v1/files/{file_id}", self.delete_file, WRITE, deleted),
             Route("GET", "/v1/files/{file_id}/content", self.download_file, READ, content),
             Route("POST", "/v1/batches", self.create_batch, WRITE, created, openapi_body("BatchFields")),
             Route("GET", "/v1/batches", self.list_batches, READ, batches),
-            Route("GET", "/v1/batches/{batch_id}", self.get_batch, READ, openapi_responses(batch, 404)),
+            Route("GET", "/v1/batches/{batch_id}", self.get_batch, READ, openapi_responses(batch_schema, 404)),
             Route("POST", "/v1/batches/{batch_id}/cancel", self.cancel_batch, WRITE, cancelled),
             Route("GET", "/v1/batches/{batch_id}/results", self.list_batch_results, READ, results),
         ]

@@ -29,19 +29,21 @@ class ImageRoutes:
         self._service = service
 
     def routes(self) -> list[Route]:
-        made = openapi_responses({JSON: schema_ref("Images")}, *CREATE_ERRORS)
-        file = openapi_responses(FILE_CONTENT, 404, 409)
+        """Return the routes, each with the scope (READ or WRITE) that an API key needs, and its OpenAPI description."""
+        # Each route's responses: the content on success, followed by the HTTP statuses of the route's errors.
+        generate_responses = openapi_responses({JSON: schema_ref("Images")}, *CREATE_ERRORS)
+        download_responses = openapi_responses(FILE_CONTENT, 404, 409)
         return [
-            Route("POST", "/v1/images/generations", self.generate_images, WRITE, made, openapi_body("ImageFields")),
-            Route("GET", "/v1/images/{image_id}/content", self.download_image, READ, file),
+            Route("POST", "/v1/images/generations", self.generate_images, WRITE, generate_responses, openapi_body("ImageFields")),
+            Route("GET", "/v1/images/{image_id}/content", self.download_image, READ, download_responses),
         ]
 
     async def generate_images(self, request: Request, caller: Authorized, idempotency_key: IdempotencyKey = None) -> Response:
-        """Make images and wait for them, as OpenAI's images API does. Each is a job of one frame.
+        """Make images and wait for them, as OpenAI's images API does. Each image is a job of one frame.
 
-        Disconnecting cancels the jobs, unless the request has an idempotency key: then they go on, and a retry gets their images.
+        Disconnecting cancels the jobs. With an idempotency key, the jobs continue instead, and a retry gets their images.
         """
-        options, bodies = read_images(await read_body(request))
+        options, bodies = read_images(await read_body(request))  # `bodies` has one job request for each image
         jobs = await make_images(self._service, bodies, caller=caller, idempotency_key=idempotency_key)
         failed = next((job for job in jobs if job.status != COMPLETED), None)
         if failed:
@@ -52,4 +54,5 @@ class ImageRoutes:
     async def download_image(self, request: Request, caller: Authorized, image_id: ImageId) -> Response:
         """Download an image, at the path that SGLang's clients use. `GET /v1/videos/{video_id}/content` returns the same file."""
         content = await self._service.content(image_id, caller=caller)
+        # None stands for no Range header: an image is always sent whole.
         return file_response(content, None, tag=f'"{content.etag}"', is_head=request.method == "HEAD")

@@ -12,11 +12,11 @@ class ModelPipeline(TypedDict):
     """A way in which a model makes a video."""
 
     description: str | None
-    fields: Annotated[dict[str, Any], Field(description="The JSON schema of its requests.")]
+    fields: Annotated[dict[str, Any], Field(description="The JSON schema of this pipeline's requests.")]
 
 
 class Abilities(TypedDict):
-    """The optional request fields that a model supports. A list has the field's allowed values."""
+    """The optional request fields that a model supports. A list gives a field's allowed values; a boolean says if it is supported."""
 
     upscale: list[float]
     control: list[str]
@@ -30,17 +30,21 @@ class ModelLora(TypedDict):
     """A LoRA that requests can name. `control` is the kind of control input that it takes, if any."""
 
     name: str
-    component: Annotated[str, Field(description="The first network that it changes.")]
-    stages: Annotated[list[str], Field(description="Those in which it acts: denoiser, refiner or both; none if it has a fault.")]
+    component: Annotated[str, Field(description="The network that the LoRA changes. If it changes several, the first.")]
+    stages: Annotated[
+        list[str], Field(description="The stages that apply the LoRA: denoiser, refiner or both. Empty if the LoRA cannot be used.")
+    ]
     control: str | None
-    fault: Annotated[str | None, Field(description="Why it cannot be used.")]
-    transformer: NotRequired[Annotated[str, Field(description="Which of two: high, low or both.")]]
-    settings: NotRequired[Annotated[dict[str, Any], Field(description="Defaults that it brings.")]]
-    skipped: NotRequired[Annotated[list[str], Field(description="Its layers that are not applied.")]]
+    fault: Annotated[str | None, Field(description="Why the LoRA cannot be used, or null if it can.")]
+    transformer: NotRequired[
+        Annotated[str, Field(description="For a model with two transformers, which the LoRA changes: high (noise), low (noise) or both.")]
+    ]
+    settings: NotRequired[Annotated[dict[str, Any], Field(description="Default field values for requests that name the LoRA.")]]
+    skipped: NotRequired[Annotated[list[str], Field(description="Layers in the LoRA's file that are not applied.")]]
 
 
 class ModelLimits(TypedDict):
-    """The smallest and largest requests. Sides are in pixels."""
+    """The limits of a model's requests. A side is a width or a height, in pixels."""
 
     min_frames: int
     max_frames: int

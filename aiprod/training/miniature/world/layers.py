@@ -1,7 +1,10 @@
-"""Render textured layers that move over each other, with their exact optical flow. They prepare the flow network for real footage.
+"""Render synthetic clips with exact optical flow, as training data that prepares the flow network for real videos.
 
-A layer's motion is a function of the position. Frames are rendered from the last to the first: each pixel shows the
-point of the layer that the next frame shows at the pixel's destination.
+A clip shows textured layers that move over each other. Each layer has a motion field, which gives the displacement per
+frame at each position. So the motion field is the layer's optical flow.
+
+A layer is rendered from the last frame backwards. The pixel at position p shows the point of the texture that the next
+frame shows at p + motion(p).
 """
 
 import math
@@ -18,7 +21,7 @@ from aiprod.training.miniature.world.textures import SIDE, draw_silhouette, draw
 
 STILL_BACKGROUND_FRACTION = 0.2  # fraction of clips whose background layer does not move
 MAX_FOREGROUND_LAYERS = 3  # max number of layers in front of the background
-Positions = Float[Tensor, "H W 2"]  # pixel coordinates: right and down from the middle of the frame
+Positions = Float[Tensor, "H W 2"]  # (x, y) in pixels from the frame's centre; x points right, and y down
 
 
 @dataclass(frozen=True)
@@ -31,24 +34,27 @@ class LayeredClip:
 
 @dataclass(frozen=True)
 class _Motion:
-    """Describes a layer's motion: a shift, an affine map around `centre`, and two waves that bend the layer."""
+    """Describes a layer's motion field: the sum of a shift, an affine map around `centre`, and two sine waves."""
 
     centre: Float[Tensor, "2"]
     shift: Float[Tensor, "2"]
-    affine: Float[Tensor, "2 2"]
+    affine: Float[Tensor, "2 2"]  # rotates, scales and shears the layer
+    # The waves bend the layer. Each wave has a column of `frequencies` and a row of `amplitudes`, each with an x and a y value.
     frequencies: Float[Tensor, "2 2"]
     amplitudes: Float[Tensor, "2 2"]
 
     def at(self, positions: Positions) -> Positions:
         """Return the motion (x, y) at each position, in pixels per frame."""
         offsets = positions - self.centre
+        # The 1 is the waves' phase at `centre`, in radians.
         return self.shift + offsets @ self.affine + (offsets @ self.frequencies + 1).sin() @ self.amplitudes
 
 
 class LayeredWorld:
     """Renders random clips of layers, which shift by up to `top_speed` pixels per frame.
 
-    The textures are generated once, since that takes longer than rendering a clip.
+    `textures` is the number of textures, and also of silhouettes (the shapes of foreground layers). They are generated
+    once and reused, since generating them takes longer than rendering a clip.
     """
 
     def __init__(self, rng: Random, *, textures: int, top_speed: float) -> None:
