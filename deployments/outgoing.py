@@ -1,8 +1,8 @@
 """Fetch from and post to URLs that clients name, with protection against server-side request forgery (SSRF).
 
-A client's URL must not lead into the server's own network. So its host name is resolved once, every address is checked,
-and the connection goes to a checked address, which a second DNS response cannot change. Redirects are not followed, and
-each request is limited in time and size.
+A client's URL must not lead into the server's own network. So its host name is resolved once, and every address is checked.
+The connection then goes directly to a checked address, because a second DNS lookup could return another address.
+Redirects are not followed, and each request is limited in time and size.
 """
 
 import asyncio
@@ -32,12 +32,11 @@ FIRST_UNPRIVILEGED_PORT = 1024
 LAST_PORT = 65535
 HOST_NAME = re.compile(r"[a-z0-9_]([a-z0-9_.-]{0,251}[a-z0-9_])?")
 RESOLVER_THREADS = 8  # only for DNS: a slow name server must not use up the threads that everything else runs in
-MAX_ADDRESSES = 4  # addresses of one host that are tried
+MAX_ADDRESSES = 4  # the max number of a host's addresses that are tried
 CONNECT_SECONDS = 5.0  # timeout for each address
 
-# IPv6 ranges: addresses that embed an IPv4 address (NAT64), and the range of all public addresses.
-NAT64 = IPv6Network("64:ff9b::/96")
-GLOBAL_UNICAST = IPv6Network("2000::/3")
+NAT64 = IPv6Network("64:ff9b::/96")  # IPv6 addresses whose last 32 bits are an IPv4 address
+GLOBAL_UNICAST = IPv6Network("2000::/3")  # the range that contains all public IPv6 addresses
 # Networks that are refused although Python's `ipaddress` calls them global: Azure's host agent, and the 6to4 and Teredo
 # relays and tunnels, which can reach any IPv4 address.
 REFUSED_NETWORKS: tuple[Network, ...] = tuple(
@@ -56,7 +55,7 @@ class OutgoingPolicy(BaseModel):
     model_config = ConfigDict(extra="forbid", frozen=True)
 
     enabled: bool = False
-    allow_networks: Sequence[str] = ()  # no tuple: configs are checked strictly, and YAML has only lists
+    allow_networks: Sequence[str] = ()  # not a tuple type, because strict validation would then refuse a YAML list
     deny_networks: Sequence[str] = ()
     max_bytes: int = Field(default=100_000_000, ge=1)
     timeout_s: float = Field(default=30.0, gt=0)

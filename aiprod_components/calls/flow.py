@@ -13,18 +13,14 @@ if TYPE_CHECKING:  # so that planning does not load torch
 
 @dataclass(frozen=True)
 class EstimateFlow(Call["OpticalFlow"]):
-    """Estimate the optical flow between consecutive frames, in `video.num_frames` frames from frame `start` on.
-
-    The frames come from an uploaded or generated video, resampled to the size and frame rate of `video`. With
-    `both_ways`, also estimate the backward flow and find occlusions.
-    """
+    """Estimate the optical flow between the consecutive frames of a video."""
 
     stage: ClassVar[str] = "optical_flow"
-    token_cost: ClassVar[float] = FLOW_TOKEN_COST
-    footage: Footage | Input[Video]
-    start: int
-    video: VideoShape
-    both_ways: bool = False
+    token_cost: ClassVar[float] = FLOW_TOKEN_COST  # relative to the cost of a token in the denoiser
+    footage: Footage | Input[Video]  # an uploaded video, or a video that an earlier step generates
+    start: int  # the first frame to read
+    video: VideoShape  # the number of frames to read, and the size and frame rate to which they are resampled
+    both_ways: bool = False  # whether to estimate the backward flow too, and find occlusions
 
     def work(self, grid: LatentGrid) -> Work:
         # The result has a flow for each pair of consecutive frames. A pixel has 2 values (x and y), or 5 with
@@ -38,8 +34,9 @@ class EstimateFlow(Call["OpticalFlow"]):
 
 @dataclass(frozen=True)
 class DrawFlow(Call[Video]):
-    """Draw the optical flow of consecutive parts of a video: hue shows the direction, brightness the speed.
+    """Draw the optical flow of a video: hue shows the direction, brightness the speed.
 
+    `flows` are the results of one or more `EstimateFlow` steps, for consecutive parts of the video.
     `video` is the size of the whole result. The last frame has no flow, so it repeats the previous drawing. Occluded
     pixels are white, if the flow marks them.
     """
@@ -49,4 +46,5 @@ class DrawFlow(Call[Video]):
     video: VideoShape
 
     def work(self, grid: LatentGrid) -> Work:
-        return Work(1, grid.tokens_of(self.video), self.video.pixels // PIXELS_PER_MP4_BYTE)
+        network_calls = 1  # drawing runs no network, but is priced as one pass
+        return Work(network_calls, grid.tokens_of(self.video), self.video.pixels // PIXELS_PER_MP4_BYTE)

@@ -1,8 +1,8 @@
 """Describe which forward passes a sampling run skips (MagCache).
 
-The passes are chosen at planning time, from a calibration table (see `families/magnitudes.py`). A skipped pass runs
-no transformer block. It reuses the residual (what the blocks added to the tokens) of the last computed pass of the
-same kind, conditional or unconditional.
+The passes are chosen at planning time, from a calibration table (see `families/magnitudes.py`).
+A pass's "residual" is what the transformer's blocks add to the tokens. A skipped pass runs no block. It reuses the
+residual of the last computed pass of the same kind, such as conditional or unconditional.
 """
 
 from dataclasses import dataclass
@@ -12,8 +12,8 @@ from dataclasses import dataclass
 class Skips:
     """The sampler steps, counted from 0, in which the conditional and the unconditional pass are skipped.
 
-    Any other guidance pass is skipped whenever the conditional pass is. With `is_measured`, every pass stores its
-    residual, so that a table can be calibrated.
+    Some guidance has further kinds of passes, such as "perturbed". They are skipped whenever the conditional pass is.
+    `is_measured` is set in a run that measures the calibration table. Every pass then stores its residual.
     """
 
     conditional: tuple[int, ...] = ()

@@ -18,8 +18,8 @@ FLOAT8 = "float8"  # weights are stored in float8 with a scale per row, and upca
 FLOAT8_PRODUCTS = "float8_products"  # the transformer's matrix products run in float8 too
 AUTO = "auto"  # as an option's value, lets AIPROD choose
 GROUP_OFFLOAD = "group"  # `offload: group` keeps weights in RAM, and copies them to the GPU as needed
-# `offload: conditioning` offloads only what a video needs once: the text encoder, and the layers that read only noise
-# levels.
+# `offload: conditioning` offloads only the weights that need to run just once per video. These are the text encoder,
+# and the transformer's layers whose only input is the noise level (the AdaLN modulations).
 CONDITIONING_OFFLOAD = "conditioning"
 # Each stage's default size in float8, as a fraction of its size in bfloat16. Stages that do not shrink are left out.
 FLOAT8_FRACTIONS: Mapping[str, float] = {"text_encoder": 0.65, "denoiser": 0.5, "refiner": 0.5}
@@ -49,7 +49,7 @@ class Options:
 
     @property
     def dtype_name(self) -> str:
-        """The dtype of the stages' results, and possibly of their weights."""
+        """The dtype of the stages' results. The weights may be stored in another dtype, such as FP8."""
         return "float32"
 
     @property

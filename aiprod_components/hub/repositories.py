@@ -1,7 +1,8 @@
 """Resolve a name on the Hugging Face Hub to one commit, and download its files into huggingface_hub's cache.
 
-A name stays pinned to its commit until `aiprod pull`, so a cached model starts without the Hub. huggingface_hub's token,
-mirror (HF_ENDPOINT) and offline mode apply. Only operators name models: a server never downloads what a request names.
+Once resolved, a name keeps its commit until `aiprod pull` updates it. So a cached model starts without the Hub.
+huggingface_hub's settings apply: its token, its mirror (HF_ENDPOINT) and its offline mode.
+Only the server's operator chooses what is downloaded. A name in a request never causes a download.
 """
 
 import errno
@@ -53,19 +54,20 @@ PAGE_URL = re.compile(
     r"(https?://(www\.)?(huggingface|hf)\.co/|hf://)(?P<repository>[^/?#]+/[^/?#]+)"
     r"(/(tree|blob|resolve)/(?P<revision>[^/?#]+))?(?P<path>/[^?#]*)?([?#].*)?"
 )
-LARGE_BYTES = 1e9  # downloads of at least this size are announced
+LARGE_BYTES = 1e9  # the user is told about a download of at least this size
 FREE_SPACE_HINT = "free some with `hf cache rm`, or set HF_HOME to a folder on a larger disk"
-# The suffixes of weight files. Older models, such as mT5, have only pickles, from which nothing but tensors is
-# loaded.
+# The suffixes of weight files. Older models, such as mT5, have their weights only as pickles.
+# Nothing but tensors is loaded from a pickle.
 SAFETENSORS_SUFFIX = ".safetensors"
 PICKLE_SUFFIX = ".bin"
-# The files that `transformers` needs: configs, tokenizers, and the weights in one format only.
+# The files that `transformers` needs: configs, tokenizers and weights.
+# `fetch_model` adds the pickles only for a model without safetensors.
 MODEL_FILES = ("*.json", "*.safetensors", "*.model", "*.txt", "*.jinja")
 
 
 @dataclass(frozen=True)
 class HubName:
-    """A Hub repository at one commit, or a folder or file in it. Methods raise CheckpointError with advice."""
+    """A Hub repository at one commit, or a folder or file in it. On failure, methods raise CheckpointError."""
 
     repository: str
     commit: str

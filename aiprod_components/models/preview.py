@@ -9,15 +9,16 @@ from aiprod_components.models.configs import PreviewConfig
 
 
 class LatentPreview(nn.Module):
-    """Predicts each patch of pixels from the 2 x 2 latents around it. That gives 1.2 dB more PSNR than a single latent does.
+    """Predicts one preview frame from each latent frame, in square patches of `config.patch` pixels a side.
 
-    Each latent frame gives one preview frame.
+    A patch is centred on the point where 2 x 2 latents meet, and is predicted from these four latents.
+    That gives 1.2 dB more PSNR than predicting a patch from a single latent.
     """
 
     def __init__(self, config: PreviewConfig) -> None:
         super().__init__()
         self.config = config
-        self.corners = nn.Conv2d(config.latent_channels, 3 * config.patch**2, 2)
+        self.corners = nn.Conv2d(config.latent_channels, 3 * config.patch**2, 2)  # maps 2 x 2 latents to an RGB patch
 
     def forward(self, latents: Float[Tensor, "B C T h w"]) -> Float[Tensor, "B 3 T H W"]:
         """Return frames whose values are roughly in [0, 1]."""
@@ -25,6 +26,7 @@ class LatentPreview(nn.Module):
         half = self.config.patch // 2
         patches = self.corners(with_border(latents))
         pixels = rearrange(patches, "(b t) (c p q) h w -> b c t (h p) (w q)", b=len(latents), p=patch, q=patch)
+        # The outermost patches are centred on the frame's edge, so half of each lies outside the frame.
         return pixels[..., half:-half, half:-half]
 
 

@@ -22,23 +22,25 @@ from aiprod_components.values import Footage, InputAudio, VideoShape
 if TYPE_CHECKING:  # so that planning does not load torch
     from aiprod_components import tensors
 
-PIXELS_AT_ONCE = 2**25  # max total pixels in the frames of one plan step, which limits the step's result to 128 MB
+# The max number of pixels, summed over the frames, in one plan step. A longer video is split into several steps.
+# A flow takes 4 bytes per pixel, so a step's forward flow takes at most 128 MB.
+PIXELS_AT_ONCE = 2**25
 
 
 class OpticalFlow(AsMp4, frozen=True):
     """The motion of a video as colours: the hue is the direction, the brightness the speed."""
 
-    refines: ClassVar[bool] = False
+    refines: ClassVar[bool] = False  # this pipeline has no stage 2
     pipeline: Literal["optical_flow"] = "optical_flow"
     prompt: Prompt = Field(default="optical flow", description="A title for the video. It changes nothing.")
-    num_frames: int = Field(description="Number of frames, from 2 on. Default: the whole video, as far as the model's limit.")
+    num_frames: int = Field(description="Number of frames, at least 2. Default: the whole video, up to the model's limit.")
     seed: int = Field(default=0, ge=0, le=MAX_SEED, description="Changes nothing: nothing here is random.")
     reference_video: Reference = Field(description="The video whose motion is shown.")
-    mark_hidden: bool = Field(default=False, description="Show in white what the next frame hides.")
+    mark_hidden: bool = Field(default=False, description="Show occlusions in white: the pixels that are hidden in the next frame.")
 
     @classmethod
     def derived_defaults(cls, given: Mapping[str, Any], family: Family) -> dict[str, Any]:
-        """The size, frame rate and length of the given video, or the nearest that the family supports."""
+        """Return the size, frame rate and length of `reference_video`, or the nearest values that the family supports."""
         shape = shape_of_reference(given, family)
         return {} if shape is None else asdict(shape)
 
@@ -53,10 +55,11 @@ class OpticalFlow(AsMp4, frozen=True):
         return super().family_error(family)
 
     def lengths(self, family: Family) -> range:
+        """Return the possible numbers of frames. Motion needs at least two frames."""
         return range(2, super().lengths(family).stop)
 
     def sizes(self, family: Family) -> Sizes:
-        sides = self.sides(family)
+        sides = self.sides(family)  # the possible values of both the width and the height
         return Sizes(sides, sides, family.limits.max_pixels)
 
     def trimmed_uploads(self) -> dict[str, Footage | InputAudio]:

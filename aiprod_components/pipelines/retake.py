@@ -1,7 +1,7 @@
 """Define the pipeline `retake`, which regenerates a time span of an uploaded video.
 
-Outside the span, the latents are held fixed ("pinned") at the source's, and the source's frames and audio are copied into
-the result.
+The uploaded video is called the source. Outside the span, sampling holds the source's latents fixed ("pinned").
+The source's own frames and audio are copied into those parts of the result.
 """
 
 import math
@@ -33,9 +33,9 @@ from aiprod_components.values import Footage, FootageShape, InputAudio, LatentGr
 
 
 class Retake(GuidedVideo, frozen=True):
-    """Regenerate a span of a video, in one stage at the video's size. The rest stays as it is."""
+    """Regenerate a span of a video, in one sampling pass at the video's size. The rest stays as it is."""
 
-    refines: ClassVar[bool] = False
+    refines: ClassVar[bool] = False  # this pipeline has no stage 2
     pipeline: Literal["retake"] = "retake"
     reference_video: Reference = Field(description="The video. `strength` sets how closely the frames outside the span are kept.")
     from_seconds: float = Field(ge=0, allow_inf_nan=False, description="Start of the span, rounded to a latent frame.")
@@ -49,13 +49,17 @@ class Retake(GuidedVideo, frozen=True):
 
     @property
     def source_frames(self) -> int:
-        """The number of frames that come from the source video. Any later frames are added by an extension of the video."""
+        """The number of frames that come from the source video.
+
+        A retaken video can be extended later. `extends[0]` is then its length before the first extension.
+        """
         return self.extends[0] if self.extends else self.num_frames
 
     @property
     def span(self) -> tuple[int, int]:
         """The first regenerated frame, and the first frame after the span."""
         begin, end = self.from_seconds * self.frame_rate, self.to_seconds * self.frame_rate
+        # Round outwards to whole frames. The 1e-6 keeps a floating-point error from adding a frame.
         return math.floor(begin + 1e-6), min(math.ceil(end - 1e-6), self.source_frames)
 
     def cropped_uploads(self) -> MediaByField:
@@ -63,7 +67,7 @@ class Retake(GuidedVideo, frozen=True):
         return {"reference_video": self.reference_video.footage, **super().cropped_uploads()}
 
     def size_for_media(self, family: Family) -> Size | None:
-        """Keep the source's own size."""
+        """Return None, which keeps the request's size. That size defaults to the source's size already."""
         return None
 
     def trimmed_uploads(self) -> dict[str, Footage | InputAudio]:

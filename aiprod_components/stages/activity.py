@@ -12,14 +12,14 @@ from typing import Any, NamedTuple
 import torch
 import torch.distributed as dist
 
-REPORT_SECONDS = 0.5  # interval between a rank's reports; a step that is shorter sends none
+REPORT_SECONDS = 0.5  # a computing rank writes its activity to the ranks' TCPStore at this interval; a shorter step writes nothing
 STORE_TIMEOUT = timedelta(seconds=30)
 
 
 class Activity(NamedTuple):
-    """A reading of one thread's activity. The thread makes progress if a later reading is higher.
+    """A reading of one thread's activity. A counter that grows between two readings shows that the thread makes progress.
 
-    `operations` counts the allocations on its GPU (None if the device has no such counter).
+    `operations` counts the memory allocations on the thread's GPU. It is None if the device has no such counter.
     """
 
     cpu_seconds: float = 0.0
@@ -42,7 +42,8 @@ def count_allocations(memory: Any, device: torch.device) -> int | None:
     """Return how many allocations torch has made on a device, or None if it does not count them. `memory` is a module like `torch.cuda`."""
     if not hasattr(memory, "memory_stats"):
         return None
-    return memory.memory_stats(device).get("allocation.all.allocated") or None  # 0 with `backend:cudaMallocAsync`
+    # The allocator `backend:cudaMallocAsync` does not count, and always reports 0.
+    return memory.memory_stats(device).get("allocation.all.allocated") or None
 
 
 class ActivityBoard:

@@ -1,7 +1,7 @@
 """Compute each deployment's replica count from the pending work. This is the autoscaling policy that serve_config.yaml can name.
 
 One policy decides for a whole Serve application, because the replicas that a stage needs depend on the throughput
-of the other stages. Serve pickles this module by value for its controller.
+of the other stages. The policy runs in Serve's controller, to which Serve sends this module's code as a pickle.
 
 A stage's "need" is the number of replicas, with fractions, that would be busy if all pending work were to end
 within the horizon (`horizon_seconds`). Pending work comes in groups of jobs that still need the same stages
@@ -46,19 +46,22 @@ class Stage:
 
 
 def needs_of(work: LiveWork, limits: Mapping[str, int], *, horizon: float) -> dict[str, float]:
-    """Return each stage's need: the replicas that finish all work within `horizon` seconds, or within a batch's own horizon.
+    """Return each stage's need: the replicas that finish all work within `horizon` seconds.
 
+    The jobs of a batch may have more time, which their group states in `group.horizon`.
     `limits` has each stage's max replicas. If a stage needs more than its limit, the jobs that still need it take
     longer, so their other stages need fewer replicas. Jobs that are past that stage are not affected.
     A stage never needs more replicas than it has jobs, because a job is at one stage at a time.
     """
-    # A group's span is the seconds until it is done: the horizon, but at least the time of one job at its slowest stage.
+    # A group's "span" is the seconds until the group is done: the horizon, but at least the time of one job at its
+    # slowest stage. `group.seconds` has the group's total work at each stage, and `group.jobs` is its number of jobs.
     spans = [max(horizon, group.horizon, max(group.seconds.values()) / group.jobs) for group in work]
     for _ in limits:  # each round settles the tightest remaining bottleneck
         loads = {stage: _load(stage, work, spans) / limit for stage, limit in limits.items()}
         bottleneck = max(loads, key=loads.__getitem__)
         if loads[bottleneck] <= 1 + EPSILON:
             break
+        # The bottleneck cannot keep up. Give its groups the shortest span that its max replicas can achieve.
         shortest = _span_of(bottleneck, work, spans, replicas=limits[bottleneck])
         spans = [max(span, shortest) if bottleneck in group.seconds else span for group, span in zip(work, spans, strict=True)]
     return {stage: _load(stage, work, spans) for stage in limits}

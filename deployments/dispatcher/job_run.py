@@ -35,9 +35,11 @@ from deployments.storage.threads import in_store_thread
 class JobRun:
     """Runs the plan of one attempt at a job; `execute` is the entry point. It holds no tensors.
 
-    `results` has the job, its plan and its steps' cache keys. `handles` are the stages' Serve handles.
-    After a transient error, `execute` may be called again; each call is one "try".
-    The dispatcher writes `progress` and `receipts` (step timings) into the job's row.
+    The argument `results` supplies the job, its plan and its steps' cache keys. `handles` are the stages' Serve handles.
+    After a transient error, `execute` may be called again within the same attempt. Each such call is one "try".
+
+    Replicas send the dispatcher a `Report` when a step makes progress or ends. These reports update `progress` and
+    `receipts`, which the dispatcher writes into the job's row in the database.
     """
 
     def __init__(
@@ -50,7 +52,7 @@ class JobRun:
         self._args = args
         self._storage = storage
         self._handles = handles
-        self.prefix = video_prefix(job.id, job.attempt)  # of the output files' keys in the artifact store
+        self.prefix = video_prefix(job.id, job.attempt)  # the output files' keys in the artifact store begin with this
         self.receipts: list[StepReceipt] = list(job.receipts)
         self.hits: list[StepReceipt] = []  # receipts of cache hits, including an earlier attempt's results
         self.progress: dict[str, Any] = dict(job.progress)
@@ -68,9 +70,11 @@ class JobRun:
         self._ended = set[str]()
         self._cached = set[str]()
         self._sent: set[str] = set()  # sent to their stage
-        # A short step sends no report itself. This maps each step to the first consumer of its result, which forwards the report.
+        # A short step does not send its final report, but passes the report on with its result. The first step that
+        # takes this result as an input forwards the report. This dict maps each step's name to the name of that later step.
         self._report_forwarders: dict[str, str] = {}
-        self.unrecorded: list[Report] = []  # final reports of steps that arrived with the last result
+        # The reports that no step has sent, and that came back with a result. `finish` records them in the database.
+        self.unrecorded: list[Report] = []
         self.is_watched = job.watched  # whether a client wants previews
         self.dispatcher = ""  # id of the dispatcher's replica, which the stages report to
         self.gates: BatchGates | None = None  # for a batch job: limits its concurrent calls at each stage

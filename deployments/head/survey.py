@@ -14,7 +14,7 @@ from deployments.config.defaults import SHARED, SHARED_BUILDER
 from deployments.head.unplaced import find_unplaced
 from deployments.scheduling.policy import family_of
 
-# States of a replica that takes calls. A new controller finds the old replicas RECOVERING.
+# Serve's states of a replica that takes calls. After a restart, the controller lists the running replicas as RECOVERING.
 SERVING_STATES = ("RUNNING", "UPDATING", "RECOVERING", "PENDING_MIGRATION")
 
 
@@ -22,8 +22,9 @@ SERVING_STATES = ("RUNNING", "UPDATING", "RECOVERING", "PENDING_MIGRATION")
 class Survey:
     """Holds a snapshot of the cluster. Deployments are named APPLICATION.DEPLOYMENT.
 
-    A stage with its own deployment is thus named FAMILY.STAGE, which the methods call a `stage_id`. Families and
-    stages that run in a shared process are listed under such names too.
+    A family's application has the family's name, so a stage's deployment is FAMILY.STAGE, such as `miniature.denoiser`.
+    The methods call this name a `stage_id`. A stage in a shared process has no deployment of its own, but is listed
+    under its `stage_id` too. Likewise, its family is listed among the applications.
 
     applications  Serve's status of each application, such as RUNNING
     weakened      the applications that have lost replicas, but whose deployments all still serve
@@ -31,7 +32,7 @@ class Survey:
     unplaced      for each deployment with replicas that Ray cannot schedule on a node: the reason
     serving       the deployments that have a replica, or are scaled to zero and start one for a call
     loading       the deployments that do not serve yet, but whose first replica is starting
-    hosts         for each stage that runs in a shared process: that process's application
+    hosts         for each stage that runs in a shared process: the application that "hosts" this process
     accepted      each deployment's `max_ongoing_requests`: how many calls one replica accepts
     """
 

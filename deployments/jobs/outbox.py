@@ -1,4 +1,8 @@
-"""Queue webhook events for delivery. An event is written in the transaction that ends its job, and retried until delivered or given up."""
+"""Queue webhook events for delivery, in the database table `outbox`.
+
+An event is written in the transaction that ends its job. A delivery that fails is retried. After too many tries,
+the event is "given up": it is not sent again.
+"""
 
 import random
 import secrets
@@ -31,13 +35,15 @@ class Delivery:
     url: str
     payload: dict[str, Any]
     created_at: float
-    tries: int  # this one included
+    tries: int  # the number of tries so far, including the current try
     error: str | None  # the previous try's error
     traceparent: str | None = None  # the job's W3C trace context
 
 
 DELIVERY_COLUMNS = [outbox.c[field.name] for field in fields(Delivery)]
-# Claim up to `most` due events: count a try, and postpone them by a lease of `seconds`, so that no other process sends them.
+# `CLAIM_DUE` claims events that are due, and counts a try for each. It postpones each event for the time of a lease, so
+# that no other process sends the event meanwhile. Its parameters are "most", the max number of events, and "seconds",
+# the length of the lease. `Clock()` is the database's current time.
 _due = select(outbox.c.id).where(outbox.c.due_at <= Clock()).order_by(outbox.c.due_at, outbox.c.id).limit(bindparam("most"))
 CLAIM_DUE = (
     update(outbox)

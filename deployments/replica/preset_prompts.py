@@ -1,4 +1,7 @@
-"""Encode the prompts that an operator has configured ahead of any request, and cache their embeds in the replica's RAM."""
+"""Encode preset prompts before any request needs them, and cache their embeds in the replica's RAM.
+
+Preset prompts are those that the server's operator lists in the config.
+"""
 
 from collections.abc import Sequence
 from typing import Any
@@ -17,9 +20,10 @@ class PresetPrompts:
         self._embeds: dict[tuple[str, EncodePrompt], Any] = {}
 
     def choose(self, prompts: Sequence[str]) -> list[EncodePrompt]:
-        """Make these the preset prompts: drop the embeds of all others, and return the calls that still have to be encoded.
+        """Set the preset prompts, and return the calls whose embeds are not cached yet. Pass each call to `encode`.
 
-        Each prompt is encoded alone. If the family uses guidance, it is also encoded with the family's negative prompt.
+        The embeds of all other prompts are dropped. Each prompt has one call without a negative prompt.
+        If the family uses guidance, each prompt has a second call, with the family's negative prompt.
         """
         stage = self._stage
         family = self._stage.family
@@ -31,7 +35,8 @@ class PresetPrompts:
         return [call for call in dict.fromkeys(calls) if self.find(call) is None]
 
     def encode(self, call: EncodePrompt) -> None:
-        """Encode a prompt and cache its embeds. Call it in the stage's thread."""
+        """Encode a prompt and cache its embeds. Call this method in the stage's thread."""
+        # `_stage` is a holder that can swap the weights. Its attribute `stage` is the loaded text encoder.
         self._embeds[self._stage.fingerprint, call] = self._stage.stage.run(call, NoProgress())
 
     def find(self, call: Call[Any], *, fingerprint: str | None = None) -> Any:

@@ -1,4 +1,7 @@
-"""Sign a finished video and put it into the artifact store, with a thumbnail and a sprite sheet unless it is only audio."""
+"""Put a finished video into the artifact store, with a thumbnail and a sprite sheet unless it is only audio.
+
+If the server has a certificate for provenance, the video first gets a signed C2PA manifest, which states its origin.
+"""
 
 from aiprod_components.media.output.thumbnails import thumbnail_and_sheet
 from aiprod_components.values import AUDIO_TYPES, Video
@@ -8,13 +11,16 @@ from deployments.storage.artifacts import ArtifactStore, file_key
 
 
 def publish(video: Video, *, store: ArtifactStore, to: Publish) -> Published:
-    """Store a video and its images under `to.prefix`. The video is written last, so if it exists, all files exist."""
+    """Store a video, its thumbnail and its sprite sheet. `to` has the prefix of their keys, and the details for signing.
+
+    The video is written last, so if the video exists, all files exist.
+    """
     data = video.data
     if to.provenance is not None:
         data = sign_video(data, video.media_type, to=to, by=to.provenance)
     files = {**_images(video), "video": (video.media_type, data)}  # by name: media type and content
     store.put_durably({file_key(to.prefix, name): file for name, file in files.items()})
-    sizes = {name: (kind, len(content)) for name, (kind, content) in files.items()}
+    sizes = {name: (media_type, len(content)) for name, (media_type, content) in files.items()}
     return Published(to.prefix, sizes, video.frames_digest, video.findings, video.quality)
 
 

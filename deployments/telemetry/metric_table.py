@@ -6,13 +6,14 @@ The metrics bypass Ray's exporter, because it only estimates the sums of histogr
 from dataclasses import dataclass
 from typing import Literal
 
-# The series of a counter or histogram get one of these two labels. Its value names the process that has counted them.
+# Each process keeps its own counters and histograms, so their series get a label that names the process:
+# `dispatcher="NAME"` or `ingress="NAME"`.
 DISPATCHER = "dispatcher"
 INGRESS = "ingress"
 # The upper bounds of histogram buckets: for durations, and for batch sizes.
 DURATION_BUCKETS = (0.01, 0.03, 0.1, 0.3, 1.0, 3.0, 10.0, 30.0, 60.0, 120.0, 300.0, 600.0, 1800.0, 3600.0)
 BATCH_SIZE_BUCKETS = (1.0, 2.0, 4.0, 8.0, 16.0, 32.0)
-# The kinds of defect that the technical check of a finished video can report.
+# The kinds of defect that the automatic check of a finished video can find.
 FINDING_KINDS = ("black", "no_motion", "flicker", "cut", "silence", "first_frame", "low_quality")
 
 

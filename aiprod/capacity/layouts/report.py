@@ -1,4 +1,7 @@
-"""Report the chosen layout and its alternative, as JSON and as lines of text."""
+"""Report the layout that the capacity planner has chosen, and the best alternative, as JSON and as lines of text.
+
+A layout has one of two forms: its stages share processes ("shared"), or each stage has its own GPU pool ("pools").
+"""
 
 import math
 from collections.abc import Sequence
@@ -14,13 +17,13 @@ TITLES = {"shared": "shared processes", "pools": "a pool for each stage"}  # how
 
 def describe_choice(choice: LayoutChoice) -> dict[str, Any]:
     """Return the chosen layout and the `alternative` that lost, as JSON. Figures are null if the stages' times are unknown."""
-    is_timed = choice.source is not None
-    if isinstance(choice.other, str):  # no layout of the other form fits, and this is the reason
+    is_timed = choice.source is not None  # `source` says where the stages' times come from
+    if isinstance(choice.other, str):  # no layout of the other form fits, and the string says why
         other = {"form": _other_form(choice), "cannot": choice.other}
     else:
         other = _describe(choice.other, is_timed=is_timed) | {"cannot": None, "latencies": _describe_latencies(choice.other_latencies)}
     described = _describe(choice.layout, is_timed=is_timed) | {"latencies": _describe_latencies(choice.latencies)}
-    if (goal := choice.goal) is not None:
+    if (goal := choice.goal) is not None:  # the user has set a latency goal (SLO); report whether the layout meets it
         described |= {
             "slo": str(goal.slo),
             "holds": not goal.violations,
@@ -43,7 +46,7 @@ def _describe_latencies(latencies: Sequence[Latency]) -> list[dict[str, Any]]:
 
 
 def _describe(layout: Layout, *, is_timed: bool) -> dict[str, Any]:
-    """Return one layout as JSON. Unless it `is_timed`, the figures that depend on the stages' times are null."""
+    """Return one layout as JSON. If `is_timed` is False, the figures that depend on the stages' times are null."""
     figures = {
         "videos_per_hour": layout.videos_per_hour,
         "cost_per_1000_videos": layout.cost_per_1000,

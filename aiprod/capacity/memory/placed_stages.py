@@ -1,5 +1,6 @@
-"""Find the stages that a serve config puts on GPUs, and which of them share a GPU, for the memory check before a start.
+"""Find the stages that a serve config puts on GPUs, and which of them share a GPU.
 
+Before a server starts, a memory check uses this to see whether the weights fit.
 The sizes of weights come from the headers of their files.
 """
 
@@ -31,16 +32,19 @@ class PlacedStage:
     gpus: float  # `num_gpus` of a replica
     replicas: int  # how many of its replicas may share one GPU
     ranks: int  # GPUs that divide the work of one replica
-    is_certain: bool  # whether the check can rely on it: it is not autoscaled, and no weights are offloaded
-    # Name of its shared process, if any; there only one stage computes at a time, and the others can be swapped
-    # out.
+    is_certain: bool  # whether its need for memory is certain: the stage is not autoscaled, and no weights are offloaded
+    # The name of the process that the stage shares with other stages, if any. In such a process only one stage computes
+    # at a time, and the weights of the other stages can move to RAM.
     shared: str | None = None
-    added: float = 1.0  # in a shared process: the fraction of its weights that no earlier stage has loaded already
+    # The fraction of its weights that the stage adds to a shared process. It is below 1 if an earlier stage of the
+    # process has loaded one of the same networks.
+    added: float = 1.0
     named_gpus: str = ""  # the GPUs that its deployment lists in an environment variable, such as "0,1"
-    budget: float | None = None  # bytes of GPU memory for VAE tiles, if its deployment states them
+    budget: float | None = None  # bytes of GPU memory for VAE tiles, if its deployment sets such a limit
     processes: int = 1  # the number of processes at the start: replicas times ranks
     is_in_group: bool = False  # whether it runs on all ranks of a multi-GPU shared process
-    # Sizes of the groups and subgroups of ranks in which it computes; each needs NCCL buffers.
+    # The sizes of the groups of ranks in which the stage can compute: all ranks of a replica, and any subgroups.
+    # Each group needs NCCL buffers.
     groups: Sequence[int] = field(default=(), hash=False)
 
     @property
@@ -48,12 +52,12 @@ class PlacedStage:
         return f"{self.family}.{self.stage}"
 
     def process(self, *, weights: float, working: float = 0.0) -> Process:
-        """Return the memory model of one rank with only this stage.
+        """Return the capacity planner's model of one rank's process, as if that process ran only this stage.
 
-        `working` is the bytes beyond the weights on all ranks together.
+        `weights` is the bytes of the weights. `working` is the bytes of all other GPU memory, summed over the ranks.
         """
-        way = RunMode(working=working / self.ranks, seconds={})
-        cost = stage_cost(self.stage, {self.name: weights}, [way], resident=self.resident)
+        mode = RunMode(working=working / self.ranks, seconds={})  # no timings, since only memory matters here
+        cost = stage_cost(self.stage, {self.name: weights}, [mode], resident=self.resident)
         return Process(self.name, {StageId(self.family, self.stage): cost})
 
 

@@ -49,7 +49,7 @@ OptionalServerUrl = Annotated[
 ]
 
 
-@with_settings
+@with_settings  # replaces the parameter `settings` by one command-line option for each setting of a video
 def generate(
     prompt: Prompt,
     output: Annotated[

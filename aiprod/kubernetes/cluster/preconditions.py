@@ -27,9 +27,10 @@ def unmet_preconditions(server: ApiServer, manifests: Sequence[Manifest]) -> Ite
 def ownership_warnings(server: ApiServer, manifests: Sequence[Manifest]) -> Iterator[str]:
     """Warn of new shared volumes that Kubernetes will not chown to the pods' user.
 
+    Kubernetes changes the ownership of a ReadWriteMany volume only if its CSI driver has `fsGroupPolicy: File`.
     This is only a warning, because some drivers make such a volume writable by other means.
     """
-    for claim in _new_claims(server, manifests):
+    for claim in _new_claims(server, manifests):  # the PersistentVolumeClaims that have no volume yet
         spec = claim.body.get("spec", {})
         if "ReadWriteMany" not in spec.get("accessModes", ()):
             continue
@@ -45,7 +46,8 @@ def ownership_warnings(server: ApiServer, manifests: Sequence[Manifest]) -> Iter
 def quota_warnings(server: ApiServer, manifests: Sequence[Manifest]) -> Iterator[str]:
     """Warn of a GPU quota that is used up.
 
-    An upgrade hands the old cluster's GPUs to the new cluster's waiting pods. A full quota keeps those pods from being created.
+    An upgrade creates the pods of a new Ray cluster, which then wait for the old Ray cluster's GPUs.
+    A quota counts waiting pods too, so a full quota prevents their creation.
     """
     for namespace in {each.namespace for each in manifests if each.kind == "RayService"}:
         for quota in server.visible_items(f"/api/v1/namespaces/{quote(namespace)}/resourcequotas") or ():

@@ -1,4 +1,4 @@
-"""Write and read a run's checkpoints. `checkpoint.pt` is the newest; two older ones are fallbacks in case it is damaged."""
+"""Write and read a training run's checkpoints. `checkpoint.pt` is the newest; two older ones are fallbacks in case it is damaged."""
 
 import hashlib
 import re
@@ -23,12 +23,8 @@ MAX_CHECKPOINTS = 3
 # Older checkpoints are named by their step. With sharded (FSDP) weights, each checkpoint also has a folder of shard files.
 OLDER_CHECKPOINT = re.compile(r"checkpoint-(\d+)\.pt")
 SHARDS_FOLDER = re.compile(r"shards-(\d+)")
-CHECKPOINT_FILE_PATTERNS = (
-    CHECKPOINT,
-    FROZEN,
-    "checkpoint-[0-9]*.pt",
-    "shards-[0-9]*",
-)  # patterns of all files that this module writes and deletes
+# The glob patterns of all files that this module writes and deletes.
+CHECKPOINT_FILE_PATTERNS = (CHECKPOINT, FROZEN, "checkpoint-[0-9]*.pt", "shards-[0-9]*")
 
 
 def shards_folder_name(step: int) -> str:
@@ -39,7 +35,8 @@ def shards_folder_name(step: int) -> str:
 def hash_shard(file: Path) -> str:
     """Return the SHA-256 of a shard that was just written.
 
-    This bypasses the cache of digests, so that resuming verifies the bytes that really are on disk.
+    The result must not enter the cache of file digests (`aiprod_components/files/digests.py`). A resumed run would
+    then trust the cached digest, and would not check the bytes that are on disk.
     """
     with file.open("rb") as content:
         return hashlib.file_digest(content, "sha256").hexdigest()
@@ -55,7 +52,7 @@ def list_checkpoints(folder: Path) -> list[Path]:
 def write_checkpoint(state: Mapping[str, Any], folder: Path, *, after_step: int) -> None:
     """Write `checkpoint.pt`, and delete the oldest checkpoints.
 
-    The previous `checkpoint.pt` is renamed after its step, `after_step`.
+    `after_step` is the step of the previous `checkpoint.pt`. If it is 500, that file becomes `checkpoint-000500.pt`.
     """
     for file in list_checkpoints(folder)[MAX_CHECKPOINTS - 1 :]:
         file.unlink()

@@ -1,4 +1,4 @@
-"""Let a run skip a few steps whose loss is not finite or whose clips cannot be read, and stop it when that recurs."""
+"""Let a training run skip a step whose loss is not finite or whose clips cannot be read. Stop a run that skips too many."""
 
 from collections import Counter, deque
 from collections.abc import Iterable
@@ -29,13 +29,17 @@ class SkippedSteps:
         self._recent = deque[tuple[int, SkipReason]]()
 
     def add(self, step: int, error: SkipReason) -> str:
-        """Record a skipped step, and return a warning about it. Raises InvalidMediaError or NumericalError if there are too many."""
+        """Record that a step was skipped for the reason `error`, and return a warning about it.
+
+        Raises InvalidMediaError or NumericalError if too many recent steps were skipped.
+        """
         self._recent.append((step, error))
         while self._recent[0][0] <= step - WINDOW_STEPS:
             self._recent.popleft()
         if len(self._recent) <= self._maximum:
             return f"step {step} is skipped, since {error.reason}{_listed('; its clips are', error.clips)}"
-        if error.has_unreadable_clip:  # one unreadable clip spoils many batches, so report the clip, for the run to continue without it
+        # One unreadable clip spoils many batches. Report that clip, so that the run can be continued without it.
+        if error.has_unreadable_clip:
             raise InvalidMediaError(error.reason, field="data")
         counts = Counter(clip for _, each in self._recent for clip in each.clips)
         clips = _listed("; their clips, the most frequent first, are", (clip for clip, _ in counts.most_common()))

@@ -1,4 +1,9 @@
-"""Batch the guidance passes of LTX-2 requests and run its transformer on them, on one GPU or sharded over several ranks."""
+"""Batch the guidance passes of LTX-2 requests and run its transformer on them, on one GPU or sharded over several ranks.
+
+A guided sampler step makes up to four kinds of passes. The "conditional" pass has the prompt, and the "unconditional"
+pass has the negative prompt. A "perturbed" pass skips the self-attention of some blocks. An "isolated" pass turns off
+the cross-attention between audio and video, in one direction or in both.
+"""
 
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
@@ -36,7 +41,8 @@ from aiprod_components.tensors import PromptEmbeds
 from aiprod_components.values import VideoShape
 
 TIMESTEPS = 1000  # the timestep at noise level 1
-# For each direction of audio-video attention that a pass can skip: the block argument that keeps the other direction on.
+# The transformer can only turn off both directions of audio-video attention together. To turn off one direction (the key),
+# an isolated pass turns the other direction on again, with this argument of each block (the value).
 OTHER_DIRECTION = {"sound_to_pictures": "use_v2a_cross_attention", "pictures_to_sound": "use_a2v_cross_attention"}
 
 
@@ -54,12 +60,12 @@ class Row:
     positions: Float[Tensor, "1 3 S 2"]  # each video token's start and end in time, height and width
     audio_positions: Float[Tensor, "1 1 L 2"]
     skipped_blocks: tuple[int, ...]  # the blocks whose self-attention a perturbed pass skips
-    computed: BlockResiduals | None  # the cached result of this pass in an earlier step
+    computed: BlockResiduals | None  # for step skipping: what the blocks computed for this pass in an earlier sampler step
     is_audio_only: bool  # whether the request wants only audio
     loras: tuple[LoraUse, ...]
-    isolated: str = "both"  # the directions of audio-video attention that an isolated pass turns off
+    isolated: str = "both"  # the direction that an isolated pass turns off: "both", or a key of `OTHER_DIRECTION`
     request: int = 0  # identifies the request; the same for all its rows
-    remembers: bool = False  # whether to cache this pass, because the next step skips it
+    remembers: bool = False  # whether to cache what the blocks compute, because the next sampler step skips this pass
 
 
 # The passes that share a batch, in the order of diffusers' pipelines. Another batch size or order would round differently.
@@ -68,13 +74,14 @@ BATCHES: tuple[tuple[Pass, ...], ...] = (("unconditional", "conditional"), ("per
 
 @dataclass(frozen=True)
 class _Loaded:
-    """A loaded transformer, inside its `LoraFuser`. `always` has the LoRAs that could not be fused, so every pass applies them."""
+    """Holds a loaded transformer."""
 
-    fuser: LoraFuser
-    always: tuple[LoraUse, ...]
+    fuser: LoraFuser  # wraps the transformer, and fuses LoRAs into its weights
+    always: tuple[LoraUse, ...]  # the refiner's own LoRA, if it could not be fused at loading; every pass then applies it
 
 
 def _load(family: LTX2Family, name: str, device: torch.device, *, fused: str | None) -> _Loaded:
+    """Load the transformer called `name`. The argument `fused` names a LoRA to fuse into its weights permanently."""
     transformer, is_fused = load_transformer(family, name, lora=fused, device=device)
     adapt_rope_to_device(transformer, device)
     if family.options.reference:

@@ -1,8 +1,8 @@
 """Refine an optical flow to a fraction of a pixel, without weights: variational refinement (Brox et al. 2004, Zimmer et al. 2011).
 
 The refinement adjusts the flow until the colours and gradients of the two frames agree, while it keeps the flow smooth.
-All penalties are robust, so motion boundaries stay sharp. It corrects errors of a few pixels; the network (RAFT) must
-have found the motion already.
+All penalties are robust, so motion boundaries stay sharp. The refinement corrects only errors of a few pixels, so its
+input must be roughly right. That input comes from the flow network (RAFT).
 """
 
 import torch
@@ -19,8 +19,8 @@ MOMENTUM = 1.85  # accelerates the Jacobi iterations; must be below 2
 COLOUR_WEIGHT = 0.25
 GRADIENT_WEIGHT = 0.5
 SMOOTHNESS_WEIGHT = 0.45
-# Where the input flow is shorter than about `ZERO_FLOW_PIXELS` pixels, it is pulled to zero with the weight `ZERO_FLOW_WEIGHT`. Otherwise
-# a plain background would follow moving objects.
+# A further term pulls the flow to zero where the input shows almost no motion: less than about `ZERO_FLOW_PIXELS`.
+# Without this term, the smoothness term would drag a plain background along with moving objects.
 ZERO_FLOW_WEIGHT = 0.3
 ZERO_FLOW_PIXELS = 0.06
 DAMPING = 0.001  # keeps the equations of plain areas solvable
@@ -38,7 +38,8 @@ Flow = Float[Tensor, "B 2 H W"]
 def refine_flow(first: Frames, second: Frames, flow: Flow, *, halvings: int = 0) -> Flow:
     """Refine the flow from the frames `first` to the frames `second`, whose values are in [0, 1].
 
-    The flow is first refined at `halvings` smaller scales, where larger errors can be corrected and an iteration reaches further.
+    With `halvings=2`, the flow is refined at a quarter of the size, then at half the size, and then at the full size.
+    At a smaller size, larger errors can be corrected, and an iteration reaches further.
     """
     zero_weight = ZERO_FLOW_WEIGHT * torch.exp(-flow.square().sum(dim=1, keepdim=True) / ZERO_FLOW_PIXELS**2)
     return _refine(first, second, flow, zero_weight, halvings=halvings)
@@ -46,14 +47,16 @@ def refine_flow(first: Frames, second: Frames, flow: Flow, *, halvings: int = 0)
 
 def _refine(first: Frames, second: Frames, flow: Flow, zero_weight: Float[Tensor, "B 1 H W"], *, halvings: int) -> Flow:
     if halvings:
+        # Refine at half the size first, where the flow's vectors are half as long. Then upsample only the correction.
         small = F.avg_pool2d(flow, 2) / 2
-        better = _refine(F.avg_pool2d(first, 2), F.avg_pool2d(second, 2), small, F.avg_pool2d(zero_weight, 2), halvings=halvings - 1)
-        flow = flow + 2 * F.interpolate(better - small, scale_factor=2, mode="bilinear")
-    own = _channels(first)
+        refined = _refine(F.avg_pool2d(first, 2), F.avg_pool2d(second, 2), small, F.avg_pool2d(zero_weight, 2), halvings=halvings - 1)
+        flow = flow + 2 * F.interpolate(refined - small, scale_factor=2, mode="bilinear")
+    first_channels = _channels(first)  # the colours and gradients
+    # How strongly each pixel's flow is tied to its neighbour's, along x (dim 3) and y (dim 2). An edge weakens the tie.
     ties = [SMOOTHNESS_WEIGHT / (1 + first.diff(dim=dim).square().mean(dim=1, keepdim=True) / EDGE_GRADIENT**2) for dim in (3, 2)]
     for _ in range(WARPS):
         warped, is_inside = _warp(second, flow)
-        matrix, pull = _data_term(own, _channels(warped), is_inside)
+        matrix, pull = _data_term(first_channels, _channels(warped), is_inside)
         across, down = (tie * _inverse_length(flow.diff(dim=dim), FLOW_DIFFERENCE_SCALE) for tie, dim in zip(ties, (3, 2), strict=True))
         flow = _solve(matrix, _times(matrix, flow) + pull + DAMPING * flow, across, down, held=zero_weight + DAMPING, start=flow)
     return flow

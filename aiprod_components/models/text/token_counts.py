@@ -6,7 +6,7 @@ from pathlib import Path
 
 from aiprod_components.errors import CheckpointError, repair_hint
 
-BYTES = "bytes"  # the tokenizer that needs no folder
+BYTES = "bytes"  # names the built-in tokenizer, which makes a token of each byte; any other tokenizer is named by its folder
 
 
 def locate_tokenizer(tokenizer: str, folder: Path | None) -> str:
@@ -14,14 +14,14 @@ def locate_tokenizer(tokenizer: str, folder: Path | None) -> str:
     if folder is None or not tokenizer.startswith("./"):
         return tokenizer
     in_folder = (folder / tokenizer).absolute()
-    # Exception: a folder without model.json may name a tokenizer relative to the working directory, as its training
-    # recipe did.
+    # There is one exception. If `folder` has no model.json, its config may have the path as the training recipe gave it:
+    # relative to the working directory.
     is_in_working_directory = not in_folder.exists() and not (folder / "model.json").exists() and Path(tokenizer).is_dir()
     return tokenizer if is_in_working_directory else str(in_folder)
 
 
 def count_tokens(text: str, tokenizer: str) -> int:
-    """Return how many tokens a text has. `tokenizer` is "bytes" or a folder. Raises CheckpointError when that cannot be read."""
+    """Return how many tokens a text has. `tokenizer` is "bytes" or a folder. Raises CheckpointError for an unreadable folder."""
     # The byte tokenizer adds one end token.
     return len(text.encode()) + 1 if tokenizer == BYTES else _counter(Path(tokenizer))(text)
 
@@ -37,15 +37,15 @@ def _counter(folder: Path) -> Callable[[str], int]:
         if (file := folder / "tokenizer.json").is_file():
             from tokenizers import Tokenizer
 
-            fast = Tokenizer.from_file(str(file))
-            fast.no_truncation()
-            fast.no_padding()
-            return lambda text: len(fast.encode(text).ids)
+            fast_tokenizer = Tokenizer.from_file(str(file))
+            fast_tokenizer.no_truncation()
+            fast_tokenizer.no_padding()
+            return lambda text: len(fast_tokenizer.encode(text).ids)
         if (merges := folder / "merges.txt").is_file():
             from tokenizers import ByteLevelBPETokenizer
 
-            pairs = ByteLevelBPETokenizer(str(folder / "vocab.json"), str(merges))
-            return lambda text: len(pairs.encode(text).ids)
+            bpe_tokenizer = ByteLevelBPETokenizer(str(folder / "vocab.json"), str(merges))
+            return lambda text: len(bpe_tokenizer.encode(text).ids)
         from sentencepiece import SentencePieceProcessor  # pyright: ignore[reportMissingImports]
 
         pieces = SentencePieceProcessor(model_file=str(min(folder.glob("*.model"))))

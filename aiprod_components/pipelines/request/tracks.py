@@ -1,6 +1,7 @@
 """Validate the request field `tracks`, and add it to a plan as a guide: extra latents that condition the denoiser.
 
 A track is the path that an object should follow, as a list of (frame, x, y) points.
+A long video is generated in parts, called chunks. Each chunk gets its own guides.
 """
 
 from collections import Counter
@@ -41,17 +42,22 @@ def check_tracks(tracks: tuple[Track, ...], video: VideoShape) -> None:
 
 
 def guide_by_lines(steps: PlanBuilder, tracks: tuple[Track, ...], chunk: Chunk, size: VideoShape, *, strength: float) -> Guide:
-    """Add the step that draws and encodes the tracks, and return the guide for a LoRA that follows them.
+    """Add the step that draws the tracks as a video of the shape `size`, and encodes that video.
 
-    `size` is the shape of the drawn video.
+    Return the latents as a guide that begins at frame 0. This guide needs a LoRA that was trained on drawn tracks.
     """
-    return Guide(steps.add(chunk.name("reference"), EncodeTracks(_tracks_in_chunk(tracks, chunk, size), size)), size, 0, strength)
+    step_name = chunk.name("reference")
+    call = EncodeTracks(_tracks_in_chunk(tracks, chunk, size), size)
+    return Guide(steps.add(step_name, call), size, 0, strength)
 
 
 def guide_by_images(
     steps: PlanBuilder, tracks: tuple[Track, ...], chunk: Chunk, size: VideoShape, *, picture: InputImage, strength: float
 ) -> tuple[Guide, ...]:
-    """Return guides that need no LoRA: copies of the first frame `picture` in which the objects are moved along their tracks."""
+    """Return guides that need no LoRA, for a few evenly spaced frames after the chunk's first frame.
+
+    `picture` is the video's first frame. Each guide is a copy of it, with the objects moved along their tracks.
+    """
     chunk_tracks = _tracks_in_chunk(tracks, chunk, size)
     still = replace(size, num_frames=1)
     last = size.num_frames - 1

@@ -31,13 +31,17 @@ MAX_PART_BYTES = 8 * 2**20  # parts are large because a call to an ingress costs
 MAX_BUFFER_SECONDS = 2.0  # the unsent rest of a part is dropped after this time, and read again when the client resumes
 MAX_CONCURRENT_READS = 4  # max concurrent reads, so that downloads leave the ingress time for other requests
 
+# Fetches one part from an ingress.
 ReadRange = Callable[[FileRange], Coroutine[Any, Any, bytes]]
 # Writes bytes, given with their offset in the file, and returns when the connection can take more.
 WriteChunk = Callable[[bytes, int], Awaitable[None]]
 
 
 class _Part:
-    """Holds a part of a file. Until `drop`, its size is added to `held`, the bytes in memory by tenant."""
+    """Holds a part of a file, and counts its size against the memory budget until `drop` is called.
+
+    All parts share the counter `held`, which has the bytes that each tenant holds in memory.
+    """
 
     def __init__(self, held: Counter[str], tenant: str, size: int) -> None:
         self._held = held
@@ -52,13 +56,17 @@ class _Part:
 
 
 class Downloads:
-    """Sends files. A download holds one part at a time. Its next part is twice the bytes that the client read of the last part."""
+    """Sends files. A download holds one part at a time.
+
+    The size of a part follows the client's speed. If the client read 1 MB of a part in time, the next part has 2 MB.
+    """
 
     def __init__(self, read: ReadRange) -> None:
         self._read = read
         self._reading = asyncio.Semaphore(MAX_CONCURRENT_READS)
-        self._tenant_locks = WeakValueDictionary[str, asyncio.Lock]()  # only one download per tenant waits to read, so tenants alternate
-        self._held = Counter[str]()
+        # A download takes its tenant's lock to wait for `_reading`. So only one download per tenant waits, and tenants alternate.
+        self._tenant_locks = WeakValueDictionary[str, asyncio.Lock]()
+        self._held = Counter[str]()  # the bytes that each tenant's parts hold in memory
 
     async def send(self, file: FileRange, write: WriteChunk, *, tenant: str) -> None:
         """Write a range in chunks. Raises UnavailableError if it cannot be read to its end."""

@@ -1,4 +1,4 @@
-"""Check an ETag against `if-none-match` (RFC 9110, 13.1.2)."""
+"""Check an ETag against the request header `if-none-match` (RFC 9110, 13.1.2)."""
 
 import re
 
@@ -8,7 +8,8 @@ TAG = re.compile(r'"[^"]*"')  # one quoted ETag; a weak tag's `W/` stays outside
 def matches_etag(tag: str, *, if_none_match: str | None) -> bool:
     """Return whether the client already has the version with the ETag `tag`.
 
-    The header is a list of ETags, of which weak ones match too, or `*`, which matches any version.
+    The header is either a list of ETags, or `*`, which matches any version.
+    A weak ETag matches too: the header `W/"abc"` matches the tag `"abc"`.
     """
-    named = (if_none_match or "").strip()
-    return named == "*" or tag in TAG.findall(named)
+    header = (if_none_match or "").strip()
+    return header == "*" or tag in TAG.findall(header)

@@ -1,6 +1,7 @@
-"""Listen for job changes with PostgreSQL's LISTEN, so that a process need not poll. `announcer.py` sends them.
+"""Listen for job changes with PostgreSQL's LISTEN, so that a process need not poll.
 
-SQLite has no notifications, and a connection pooler forwards none: there `is_listening` stays False.
+`announcer.py` sends the notifications. SQLite has no notifications, and a connection pooler such as PgBouncer does not
+forward them. In both cases, `Listener.is_listening` stays False.
 """
 
 import asyncio
@@ -13,7 +14,7 @@ from deployments.telemetry.logs import logger
 log = logger(__name__)
 
 QUEUED = "aiprod_queued"  # the channel for "a job was queued"
-CHANGED = "aiprod_changed"  # the channel for "a job has changed visibly"; the payload is the job's id
+CHANGED = "aiprod_changed"  # the channel for "a job has changed in a way that clients see"; the payload is the job's id
 RECONNECT_SECONDS = 1.0
 # While listening, a process still polls at this interval, since a broken connection can go unnoticed for this long.
 FALLBACK_POLL_SECONDS = 5.0
@@ -36,7 +37,8 @@ class Listener:
     def start(self) -> None:
         """Start listening in this event loop, unless already started or the database has no notifications."""
         if self._database.notifies and (self._task is None or self._task.done()):
-            self._task = asyncio.create_task(self._listen(), context=Context())  # it outlives the request that starts it
+            # The task outlives the request that starts it, so it must not inherit that request's context variables.
+            self._task = asyncio.create_task(self._listen(), context=Context())
 
     def stop(self) -> None:
         if self._task is not None:
@@ -47,7 +49,9 @@ class Listener:
         from psycopg import sql
 
         engine = self._database.engine
-        options = {name: value for name, value in engine.dialect.create_connect_args(engine.url)[1].items() if name != "context"}
+        # Connect with the same keyword arguments as SQLAlchemy, except "context", which holds SQLAlchemy's type adapters.
+        connect_kwargs = engine.dialect.create_connect_args(engine.url)[1]
+        options = {name: value for name, value in connect_kwargs.items() if name != "context"}
         while True:
             try:
                 async with await psycopg.AsyncConnection.connect(**options, autocommit=True) as connection:

@@ -1,8 +1,11 @@
 """Validate layers in ComfyUI's quantized formats, INT8 and NVFP4, and open their weights lazily.
 
-A layer stores its quantized codes as `weight`, its scales beside them, and JSON metadata (its "mark") that names the format. The mark
-also says whether the weight was rotated before quantization, which ComfyUI calls ConvRot.
-The mark is either the tensor `comfy_quant`, or an entry of `_quantization_metadata` in the file's header.
+A layer stores its quantized values as the tensor `weight`, and its scales as further tensors.
+It also has JSON metadata, called its "mark" here (`_LayerMetadata`). The mark is either the tensor `comfy_quant`, or an
+entry of `_quantization_metadata` in the file's header.
+
+The mark names the format. It also says whether the weight's columns were rotated, in groups, before quantization.
+ComfyUI calls this rotation ConvRot.
 """
 
 import math
@@ -24,15 +27,16 @@ from aiprod_components.models.tensor_file import TensorFile
 
 INT8 = "int8_tensorwise"  # despite its name, it may have one scale per row
 NVFP4 = "nvfp4"
-ROTATION_GROUP_SIZES = (4, 16, 64, 256, 1024, 4096)  # the valid group sizes of the ConvRot rotation
-# cuBLAS stores NVFP4's block scales in tiles of this size, and so do the files.
+ROTATION_GROUP_SIZES = (4, 16, 64, 256, 1024, 4096)  # the numbers of columns that ConvRot can rotate as one group
+# NVFP4 has a scale for each block of 16 values in a row. The files store these scales as cuBLAS does: in tiles of
+# 128 rows by 4 blocks.
 TILE_ROWS = 128
 TILE_BLOCKS = 4
 # The hint at the end of each error message.
 FORMATS_HINT = f"name a file in bfloat16, float8, scaled float8, GGUF, or ComfyUI's {INT8} or {NVFP4}"
 
-# Takes a name within a layer, such as "weight_scale". Removes that tensor from the file's tensors and returns it, or
-# None.
+# Takes a name within a layer, such as "weight_scale". Removes that tensor from the file's tensors and returns it.
+# Returns None if the layer has no such tensor.
 PopTensor = Callable[[str], LazyTensor | None]
 
 
