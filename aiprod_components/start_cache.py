@@ -33,13 +33,14 @@ RESERVE_VARIABLE = "AIPROD_START_CACHE_RESERVE_GB"
 DEFAULT_GB = 100.0  # the cache's max size if its variable is not set
 FREE_FRACTION = 0.2  # min fraction of the disk that stays free; Kubernetes evicts pods below 0.15
 SMALL_ENTRY_BYTES = 1 << 16  # entries up to this many bytes are written however full the disk is
-# Entries used within this time are not evicted. Otherwise networks that do not fit together would evict each other at
-# every start.
+# Entries used within this time are not evicted. Otherwise, if the cache is too small for two networks, their entries
+# would evict each other at every start.
 RECENT_SECONDS = 3600.0
 STALLED_SECONDS = 120.0  # stop waiting for a writer that has made no progress for this long
-PAGE_BYTES = 1 << 12  # bytes that the checksum adds up into one value
+# The checksum first sums each page of this many bytes, and then hashes the sums. That is faster than hashing all bytes.
+PAGE_BYTES = 1 << 12
 READ_BYTES = 1 << 19  # bytes per read, small enough to stay in the CPU cache
-SHARD_BYTES = 1 << 26  # consecutive bytes that one thread checks
+SHARD_BYTES = 1 << 26  # a file is divided into shards of this size, whose checksums are computed in parallel
 CHECKSUM_BYTES = hashlib.sha256().digest_size  # length in bytes of the checksum at the end of an entry
 SPACE_LOCK = "room.lock"  # held while files are counted, added or renamed
 OWN_FILE = re.compile(r"[0-9a-f]{64}\.(entry|lock|\w+\.part)")  # names of the cache's files; others are left alone
@@ -49,12 +50,12 @@ MakeContent = Callable[[], Iterable[bytes | memoryview]]  # a function that yiel
 
 @dataclass(frozen=True)
 class StartCache:
-    """A folder of at most `limit` bytes, which leaves `FREE_FRACTION` of its disk and `reserve` bytes free."""
+    """A cache folder of at most `limit` bytes. It leaves `FREE_FRACTION` of its disk free, plus `reserve` bytes."""
 
     folder: Path
     limit: float
     reserve: float = 0.0
-    threads: int = 1
+    threads: int = 1  # number of threads that compute an entry's checksum
 
     def fetch(self, key: str, make: MakeContent, *, size: int) -> memoryview | None:
         """Memory-map an entry, writing it first if it is missing. Return None if it cannot be stored.

@@ -1,9 +1,11 @@
 """Compute the version from the release number and the commit, such as 1.2.0+20270131093000.g1a2b3c4d.
 
-The version includes the commit's time, so that versions of one release sort correctly even in a clone without tags or history.
+The version includes the commit's time, so that versions of one release sort in the order of their commits. Unlike a
+count of commits, the time is known even in a clone without tags or history.
 
-Building the server's or the client's wheel runs this file, so it imports only the standard library. It is outside
-aiprod_components because that package's bytes go into every model's fingerprint, which a new version alone must not change.
+Building the server's or the client's wheel runs this file, so it imports only the standard library.
+The file is outside aiprod_components, because every model's fingerprint hashes that package's code. A new version
+number alone must not change the fingerprints.
 """
 
 import re
@@ -12,7 +14,7 @@ from datetime import UTC, datetime
 from importlib.metadata import version
 from pathlib import Path
 
-RELEASE = "0.5.0"  # `python release.py` copies it to the files that cannot import it
+RELEASE = "0.5.0"  # `python release.py` copies this number into the files that cannot import this module
 ROOT = Path(__file__).parents[1]
 STAMP = ".commit"  # a file into which `git archive` writes the commit's time and hash; wheels do not have it
 

@@ -36,13 +36,13 @@ QUEUE_HOLD_REASONS = {
 MIN_TRUNCATED_LENGTH = 16  # a truncated value keeps at least this many characters
 UNWRAPPED_WIDTH = 10_000  # the line width in a pipe or a file, so that nothing wraps
 
-Warn = Callable[[Sequence[str]], None]  # prints a list of warnings
+Warn = Callable[[Sequence[str]], None]  # the type of a function that prints a list of warnings
 
 
 class Terminal(Console):
     """Prints text literally: it interprets no markup or emoji codes, highlights nothing, and drops control characters.
 
-    Continuation lines are marked, so that a user's text cannot pass for a line of the command's own output.
+    A text's second and later lines begin with "| ", so that a user's text cannot pass for the command's own output.
     In a pipe or a file nothing is cut or wrapped.
     """
 

@@ -15,7 +15,7 @@ if TYPE_CHECKING:  # so that planning does not load torch
 class EnhancePrompt(Call[str]):
     """Let a language model rewrite a prompt according to a style guide.
 
-    In a long video, `before` has the prompts of the earlier chunks, so that the new prompt continues them.
+    A long video has a prompt for each chunk. `before` holds the earlier chunks' prompts, which the new prompt continues.
     """
 
     stage: ClassVar[str] = "prompt_enhancer"
@@ -23,14 +23,18 @@ class EnhancePrompt(Call[str]):
     before: tuple[Input[str], ...] = ()
 
     def work(self, grid: LatentGrid) -> Work:
-        # The tokens that the model reads, at most one per byte: its instruction and all prompts.
-        read = MAX_INSTRUCTION_BYTES + sum(_bytes_of(text) for text in (self.prompt, *self.before))
-        return Work(1, read + MAX_ENHANCED_TOKENS, MAX_ENHANCED_BYTES)  # the model caches keys and values, so each token passes once
+        # The model reads its instruction and all prompts. A text has at most one token per byte.
+        input_tokens = MAX_INSTRUCTION_BYTES + sum(_bytes_of(text) for text in (self.prompt, *self.before))
+        # The model caches keys and values, so the whole generation counts as 1 pass over all tokens.
+        return Work(1, input_tokens + MAX_ENHANCED_TOKENS, MAX_ENHANCED_BYTES)
 
 
 @dataclass(frozen=True)
 class EncodePrompt(Call["PromptEmbeds"]):
-    """Encode a prompt and, for guidance, a negative prompt, in one call because LTX-2's connectors need both together."""
+    """Encode a prompt and, for guidance, a negative prompt.
+
+    Both are in one call, because LTX-2 passes them as one batch through the networks that follow its text encoder.
+    """
 
     stage: ClassVar[str] = "text_encoder"
     prompt: Input[str]

@@ -1,9 +1,13 @@
-"""Define the tiny decoder: a fast approximation of a VAE's decoder, with three levels of plain convolutions.
+"""Define the tiny decoder: a small convolutional network that approximates a VAE's decoder, and is much faster.
 
-It maps normalized latents to frames in [0, 1].
-The network is the decoder of Ollin Boer Bohan's TAEHV, in its three forms `base`, `wide` and `super`. Each block sees a frame
-and the one before, so a video is decoded one latent frame at a time, in memory that does not depend on its length.
-Internally, all frames form the batch dimension (ordered by time, then by clip), in channels-last memory format.
+It maps normalized latents to frames in [0, 1], through three levels that each upsample.
+The network is the decoder of Ollin Boer Bohan's TAEHV, which has three variants ("forms"): `base`, `wide` and `super`.
+
+Each block sees only a frame and the frame before it. So a video can be decoded one latent frame at a time, and the
+memory does not grow with the video's length.
+
+Inside the network, the frames of all clips form the batch dimension: first frame 0 of every clip, then frame 1, and so
+on. Tensors are in channels-last memory format.
 """
 
 from collections.abc import Iterator
@@ -21,7 +25,7 @@ from aiprod_components.models.checkpoint import read_state_dict
 from aiprod_components.models.tensor_file import TensorFile
 from aiprod_components.models.tiny_decoder_file import BLOCKS, LEVELS, SAFETENSORS, Form, TinyDecoderConfig, TinyLatents, layer_names
 
-Planes = Float[Tensor, "_frames _channels _height _width"]
+Planes = Float[Tensor, "_frames _channels _height _width"]  # the feature maps of a batch of frames
 Past = dict[nn.Module, Tensor]  # the last input frame of each block, carried over to the next latent frame
 
 LATENT_LIMIT = 3.0  # the forms `base` and `wide` squash latents to plus or minus this
@@ -34,15 +38,15 @@ def _convolution(in_channels: int, out_channels: int, kernel_size: int = 3, *, g
 
 def _block(form: Form, width: int) -> nn.Sequential:
     """Build one residual block. Its input is a frame concatenated with the previous frame; its output is added to the frame."""
-    both = 2 * width
+    in_width = 2 * width  # the channels of both frames
     relu = nn.ReLU(inplace=True)
     if form == "super":
-        depthwise = _convolution(both, both, 7, groups=both, bias=False)
-        return nn.Sequential(depthwise, _convolution(both, 2 * both, 1), relu, _convolution(2 * both, width, 1, bias=False))
+        depthwise = _convolution(in_width, in_width, 7, groups=in_width, bias=False)
+        return nn.Sequential(depthwise, _convolution(in_width, 2 * in_width, 1), relu, _convolution(2 * in_width, width, 1, bias=False))
     if form == "wide":
-        first, second = (_convolution(width, width, groups=max(width // GROUP_WIDTH, 1)) for _ in range(2))
-        return nn.Sequential(_convolution(both, width, 1), relu, first, relu, _convolution(width, width, 1), relu, second)
-    return nn.Sequential(_convolution(both, width), relu, _convolution(width, width), relu, _convolution(width, width))
+        grouped_1, grouped_2 = (_convolution(width, width, groups=max(width // GROUP_WIDTH, 1)) for _ in range(2))
+        return nn.Sequential(_convolution(in_width, width, 1), relu, grouped_1, relu, _convolution(width, width, 1), relu, grouped_2)
+    return nn.Sequential(_convolution(in_width, width), relu, _convolution(width, width), relu, _convolution(width, width))
 
 
 class _Level(nn.Module):
@@ -56,14 +60,15 @@ class _Level(nn.Module):
         self._is_super = form == "super"
         self._time_factor = time_factor
         self.blocks = nn.ModuleList(_block(form, width) for _ in range(BLOCKS))
+        # The form `super` outputs 4 times the channels, which then become 2 x 2 pixels. The other forms interpolate.
         self.widen = _convolution(width, 4 * next_width) if self._is_super else _convolution(width, next_width, bias=False)
-        grown = next_width if self._is_super else width
-        self.grow = _convolution(grown, time_factor * grown, 1, bias=False)
+        grow_width = next_width if self._is_super else width
+        self.grow = _convolution(grow_width, time_factor * grow_width, 1, bias=False)
 
     def forward(self, x: Planes, past: Past, *, clips: int) -> Planes:
-        """Run all of the level that depends on earlier frames. `clips` is the batch size.
+        """Run the level up to and including the upsampling in time. `clips` is the number of clips in the batch.
 
-        `finish` does the rest, and can be given any subset of the resulting frames.
+        `finish` does the rest. It treats each frame alone, so it can be given any subset of the resulting frames.
         """
         for block in self.blocks:
             before = past[block] if block in past else torch.zeros_like(x[:clips])

@@ -33,25 +33,26 @@ from aiprod_components.values import Footage, FootageShape, InputAudio, VideoSha
 if TYPE_CHECKING:
     from aiprod_components.tensors import Latents
 
-CONTROLS_WITH_EDGES = ("flow", "depth")  # controls whose images show the outlines of objects, so that a LoRA for edges can follow them
+# The images of these controls show the outlines of objects. So a LoRA that was trained on edges can follow them too.
+CONTROLS_WITH_EDGES = ("flow", "depth")
 MIN_FLOW_SIDE = 128  # min side in pixels at which optical flow is estimated
 
 
 class ICLora(Upscaled, frozen=True):
-    """Video to video with an in-context LoRA, in 8 predefined steps: follows what `control` shows of a reference video, or drawn tracks."""
+    """Video-to-video with an in-context LoRA, in 8 predefined steps. Follows a reference video's edges, depth or motion, or tracks."""
 
     pipeline: Literal["ic_lora"] = "ic_lora"
     reference_video: Reference | None = Field(default=None, description="Video to follow. Required, except with tracks or flow.")
     reference_shows: Literal["scene", "control"] = Field(
         default="scene",
-        description="`scene`: what `control` follows is found in reference_video. `control`: reference_video shows that already, frame by "
-        "frame, such as a video of pipeline optical_flow for control flow.",
+        description="`scene`: reference_video is an ordinary video, and the control signal is extracted from it. `control`: "
+        "reference_video is the control signal itself, frame by frame, such as the output of pipeline optical_flow for control flow.",
     )
     tracks: tuple[Points, ...] = Field(
         default=(),
         max_length=MAX_TRACKS,
-        description="Paths to follow, instead of a reference_video: of each thing a list of [frame, x, y] in pixels of the video, from its "
-        "top left corner. Between two points it moves evenly.",
+        description="Paths to follow, instead of a reference_video. Each object has a list of points [frame, x, y], in pixels from the "
+        "video's top left corner. Between two points, the object moves at constant speed.",
     )
     flow: FlowField | None = Field(
         default=None,
@@ -60,9 +61,10 @@ class ICLora(Upscaled, frozen=True):
     )
     control: str = Field(
         default="canny",
-        description="What to follow, such as canny (edges) or flow (motion); `abilities.control` of a model has all. With tracks: tracks.",
+        description="What to follow, such as canny (edges) or flow (motion). A model's `abilities.control` lists its controls. "
+        "If the field tracks or flow is given, the default is that field's name.",
     )
-    control_scale: float = Field(default=1.0, ge=-2, le=2, allow_inf_nan=False, description="Scale of that LoRA.")
+    control_scale: float = Field(default=1.0, ge=-2, le=2, allow_inf_nan=False, description="Scale of the LoRA that `control` selects.")
     control_strength: float = Field(
         default=1.0, ge=0, le=1, allow_inf_nan=False, description="How closely to follow the control: 0 is not at all, 1 is closest."
     )
@@ -70,12 +72,14 @@ class ICLora(Upscaled, frozen=True):
 
     @classmethod
     def derived_defaults(cls, given: Mapping[str, Any], family: Family) -> dict[str, Any]:
-        """Default to the size, frame rate and length of an uploaded control video, or the nearest that the family
-        supports.
+        """Return the defaults that depend on the fields that the client has `given`.
+
+        `control` defaults to "tracks" or "flow" if that field is given. If the reference video is the control signal
+        itself, its size, frame rate and length are the defaults, or the nearest values that the family supports.
         """
-        control = next(({"control": name} for name in ("tracks", "flow") if given.get(name)), {})
-        shape = defaults_of_reference(given, family) if given.get("reference_shows") == "control" else {}
-        return {"keep_sound": True, **control, **shape}
+        control_default = next(({"control": name} for name in ("tracks", "flow") if given.get(name)), {})
+        shape_defaults = defaults_of_reference(given, family) if given.get("reference_shows") == "control" else {}
+        return {"keep_sound": True, **control_default, **shape_defaults}
 
     def drop_unused_defaults(self, given: Collection[str]) -> Self:
         """Turn `keep_sound` off unless there is a reference video with audio."""

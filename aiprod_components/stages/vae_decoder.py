@@ -1,4 +1,8 @@
-"""Decode a video's latents, chunk after chunk, and encode its file piece by piece, so that raw frames never fill the memory."""
+"""Define the base class of the VAE decoder stage, which turns a video's latents into a video file.
+
+The VAE decodes a few frames at a time (a "chunk"). Each chunk goes on to the file's encoder, such as H.264, so that
+raw frames never fill the memory.
+"""
 
 from collections.abc import Iterator
 from functools import partial
@@ -27,11 +31,11 @@ class VideoDecoder:
     def __init__(self, family: Family, *, device: torch.device) -> None:
         self._device = device
         self._watermark = None if family.watermark is None else make_watermark(family.watermark)
-        self._tiny = load_tiny_decoder(family, device=device)
+        self._tiny = load_tiny_decoder(family, device=device)  # a fast approximation of the VAE's decoder, or None
         self._file_encoder = Encoder(family.encoding)
         if device.type == "cuda":
             with torch.cuda.device(device):
-                self._file_encoder.try_gpu(torch.cuda.current_device())
+                self._file_encoder.try_gpu(torch.cuda.current_device())  # use NVENC, if it is allowed and works
 
     @overload
     def run(self, call: DecodeVideo, progress: Progress) -> Video: ...
@@ -48,10 +52,10 @@ class VideoDecoder:
 
     def compute(self, call: DecodeVideo | EncodePart, progress: Progress) -> UnfinishedResult[Video | StreamPart]:
         """Return a lazy iterator of decoded frames, and the function that encodes them as a file."""
-        decode = call.chunk if isinstance(call, EncodePart) else call
+        decode = call.chunk if isinstance(call, EncodePart) else call  # an EncodePart wraps the DecodeVideo call for its frames
         video = decode.video
-        nbytes = 3 * video.num_frames * video.height * video.width
-        return UnfinishedResult(self.frames(decode, progress), partial(self._encode, call), nbytes)
+        rgb_bytes = 3 * video.num_frames * video.height * video.width
+        return UnfinishedResult(self.frames(decode, progress), partial(self._encode, call), rgb_bytes)
 
     def _encode(self, call: DecodeVideo | EncodePart, frames: Iterator[Pixels]) -> Video | StreamPart:
         if isinstance(call, EncodePart):

@@ -1,4 +1,7 @@
-"""Compute the memory budget of a stage with a VAE, from its device's size and the other stages on that device."""
+"""Compute the memory budget of a stage with a VAE, from its device's size and the other stages on that device.
+
+The budget is the memory that the VAE may use in addition to the weights. It decides the size of the VAE's tiles.
+"""
 
 from collections.abc import Sequence
 
@@ -10,9 +13,8 @@ from aiprod_components.families.weight_sizes import added_fractions, resident_by
 from aiprod_components.stage_table import SAMPLING_STAGES
 from aiprod_components.stages import stages_of, stages_on_ranks
 
-DRY_RUN_MEMORY = 80e9  # GPU memory in bytes that is assumed for a run on the meta device, unless a GPU is named
-# The budget on a CPU, as a fraction of RAM; the rest is for weights, other processes and the copies that convolutions
-# make.
+DRY_RUN_MEMORY = 80e9  # bytes of GPU memory that a rehearsal on the meta device assumes, unless a GPU is named
+# The budget on a CPU, as a fraction of RAM. The rest is for weights, other processes and the convolutions' copies.
 RAM_FRACTION = 0.25
 
 
@@ -24,7 +26,7 @@ def memory_budget_of(family: Family, device: torch.device) -> MemoryBudget:
     if family.vae_budget is not None:
         return family.vae_budget
     if device.type == "cpu":
-        return MemoryBudget(RAM_FRACTION * total_bytes(), total_bytes())
+        return MemoryBudget(RAM_FRACTION * total_bytes(), total_bytes())  # plan for a part of the RAM; the limit is all of it
     if device.type == "meta":
         return budget_on_own_gpu(family, DRY_RUN_MEMORY)
     return budget_among_pools(family, "vae_decoder", memory=total_memory(device), share=1.0, beside=stages_of(family))
@@ -46,7 +48,8 @@ def budget_on_own_gpu(family: Family, memory: float) -> MemoryBudget:
 def budget_among_pools(family: Family, stage: str, *, memory: float, share: float, beside: Sequence[str]) -> MemoryBudget:
     """Return the budget of a stage that has the fraction `share` of a GPU with `memory` bytes.
 
-    The family's stages `beside` may be on the same GPU. If all their weights do not fit, the largest are assumed to be elsewhere.
+    `beside` names the family's stages that may be on the same GPU. If the GPU cannot hold the weights of all these
+    stages, the largest of them are assumed to be on other GPUs.
     """
     other_sizes = (resident_bytes(family, other) for other in beside if other != stage)
     sizes = sorted(size for size in other_sizes if size)

@@ -1,10 +1,10 @@
 """Feed unfinished batches: create jobs for their next lines, collect the jobs' results, and finally write the result files.
 
-A batch is a file with one request per line. It is called live until it has ended.
+A batch is a file with one request per line. A batch is called "live" until it has ended.
 
-A batch has only a few jobs in the queue at a time, so a long batch costs no more memory than a short one. Every
-dispatcher feeds every batch, which is safe because each action is idempotent. While no batch is live, the feeder does
-not query the database.
+A batch has only a few jobs in the queue at a time, so a long batch costs no more memory than a short one.
+Each dispatcher has a feeder, and all feeders work on all batches. That is safe, because doing any of this work twice
+has no further effect. While no batch is live, the feeder does not query the database.
 """
 
 import asyncio
@@ -34,12 +34,13 @@ class Feeder:
         self.is_paused = False
         self._storage = storage
         self._announce = announce
-        self._checks_frames = args.checks_frames
+        self._checks_frames = args.checks_frames  # whether frames must pass moderation before they are shown
         self._submitter = LineSubmitter(args, loaded, storage)
         self._wake = asyncio.Event()
-        # Two separate queues: creating a line's job may wait minutes for a media download, which must not delay results and cancellations.
-        self._submitting = FairQueue(self._wake.set)
-        self._ending = FairQueue(self._wake.set)
+        # These two queues run actions in the background, and wake the feeder when a batch's actions have finished.
+        # They are separate, because creating a job may wait minutes for a media download. That must not delay the rest.
+        self._submitting = FairQueue(self._wake.set)  # creates jobs for lines
+        self._ending = FairQueue(self._wake.set)  # collects results, cancels jobs and writes the result files
         self._is_live = False  # whether any batch is believed to be live
 
     def note_live_batch(self) -> None:
@@ -57,7 +58,10 @@ class Feeder:
         self._ending.cancel_all()
 
     async def feed(self) -> None:
-        """Run one round: wait for a wake-up or the next poll, then start the due actions of each batch that has none running."""
+        """Run one round: wait for a wake-up or the next poll, then start the actions that each batch needs now.
+
+        A queue skips a batch whose earlier actions are still running in that queue.
+        """
         with suppress(TimeoutError):
             async with asyncio.timeout(POLL_SECONDS if self._is_live else None):
                 await self._wake.wait()

@@ -1,4 +1,7 @@
-"""Check an application's autoscaling policy in serve_config.yaml."""
+"""Check an application's autoscaling policy in serve_config.yaml.
+
+`POLICY` is the name of AIPROD's own policy. It is called the work policy, since it scales stages by their pending work.
+"""
 
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any
@@ -24,10 +27,11 @@ def policy_errors(application: Mapping[str, Any], *, at: str, stages: Collection
         return
     if is_work_policy(policy.get("policy_function")):
         arguments = policy.get("policy_kwargs") or {}
-        for error in correct_slips(arguments, PolicyArgs):  # fixes unambiguous slips in place, and returns the other errors
+        # `correct_slips` fixes obvious typos in `arguments` in place, and returns the errors that remain.
+        for error in correct_slips(arguments, PolicyArgs):
             yield Mistake(*describe_validation_error(arguments, error, PolicyArgs, at=f"{at}.autoscaling_policy.policy_kwargs"))
         yield from _stage_errors([each for each in deployments if each.name in stages], at=at)
-    elif application.get("import_path", "").endswith(":family"):
+    elif application.get("import_path", "").endswith(":family"):  # the application serves a model family
         yield mistake(
             f"{at}.autoscaling_policy.policy_function", f"is {policy.get('policy_function')!r}; the policy for a family is {POLICY}"
         )

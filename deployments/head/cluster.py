@@ -1,4 +1,7 @@
-"""Wrap everything that the ingress, dispatchers and replicas need from Ray Serve in one class, which they get as an argument."""
+"""Wrap everything that the ingress, dispatchers and replicas need from Ray Serve in one class.
+
+They receive a `Cluster` as an argument, and use it to reach Serve.
+"""
 
 from collections.abc import Iterable, Mapping
 
@@ -15,7 +18,10 @@ from deployments.messages.weights import StageWeights, fetch_weights, publish_we
 
 
 class Cluster:
-    """Represents this process's Ray cluster. All methods but `peer` block on Ray's head: call them at startup or in a thread."""
+    """Represents this process's Ray cluster.
+
+    Every method except `peer` blocks until Ray's head node answers. So call these methods at startup or in a thread.
+    """
 
     def survey(self) -> Survey:
         """Return the status of all applications and deployments."""
@@ -33,7 +39,10 @@ class Cluster:
         return len({node["NodeManagerAddress"] for node in ray.nodes() if node["Alive"]})
 
     def find_stages(self, family: str, *, stages: Iterable[str], hosts: Mapping[str, str]) -> dict[str, DeploymentHandle]:
-        """Return handles to a family's stages. `hosts` names the Serve application of each stage in a shared process."""
+        """Return handles to a family's stages.
+
+        Some stages share a process with others. `hosts` maps each such stage to the Serve application of that process.
+        """
         return find_stages(family, stages=stages, hosts=hosts)
 
     def peer(self, name: str) -> PeerDeployment:
@@ -41,7 +50,7 @@ class Cluster:
         return PeerDeployment(name)
 
     def connect_handle(self, handle: DeploymentHandle) -> DeploymentHandle:
-        """Return the handle with its router already created, so that calls through it do not need Ray's head."""
+        """Create the handle's router now, so that later calls through the handle do not need Ray's head. Return the handle."""
         return connect_handle(handle)
 
     def fetch_weights(self, family: str, stages: Iterable[str]) -> dict[str, StageWeights]:
@@ -49,7 +58,8 @@ class Cluster:
         return fetch_weights(family, stages)
 
     def publish_weights(self, family: str, stage: str, weights: StageWeights) -> None:
-        if replica_context() is not None:  # a replica that was created outside of Serve serves no job
+        """Publish the fingerprint of a stage's weights, for `fetch_weights`."""
+        if replica_context() is not None:  # outside of Serve, a replica serves no job, so nobody needs its fingerprint
             publish_weights(family, stage, weights)
 
     def publish_work(self, application: str, work: LiveWork) -> None:

@@ -1,7 +1,7 @@
 """Record and query statistics of ended jobs: their number, times, GPU seconds, cost and errors.
 
-When a job ends, the same transaction writes rows for the job, for its steps, and for its findings (what the technical
-check noticed in the video). These rows remain when the job is deleted.
+When a job ends, the same transaction writes rows for the job, for its steps, and for its findings. A finding is a
+possible defect that was detected in the video, such as black frames. These rows remain when the job is deleted.
 
 Each query reads these rows, and not precomputed totals: percentiles cannot be added up, and a changed GPU price must
 apply to old jobs too.
@@ -52,8 +52,9 @@ EMPTY_SPREAD = Spread(0, None, None)
 
 @dataclass(frozen=True)
 class StageTimes:
-    """Times of one stage: how long its steps `ran`, and how long they `waited` for it. Waits of batch jobs are left out.
+    """Times of one stage. `ran` is the time that its steps took. `waited` is the time that they waited for the stage.
 
+    `waited` leaves out the steps of batch jobs.
     `cache_hits` counts the steps whose results came from the result cache.
     """
 

@@ -24,6 +24,7 @@ def reporting_progress() -> Iterator[None]:
     ended = threading.Event()
 
     def watch(before: int) -> None:
+        """Report each interval in which enough bytes were moved. `before` is the count of moved bytes at the start."""
         while not ended.wait(INTERVAL_SECONDS):
             moved = _moved_bytes()
             if moved - before >= MIN_BYTES:
@@ -40,10 +41,10 @@ def reporting_progress() -> Iterator[None]:
 
 
 def _moved_bytes() -> int:
-    """Estimate the bytes that this process has moved so far: newly touched memory pages, disk I/O, and hashed files."""
-    used = resource.getrusage(resource.RUSAGE_SELF)
-    pages = used.ru_minflt + used.ru_majflt
-    return pages * resource.getpagesize() + (used.ru_inblock + used.ru_oublock) * BLOCK_BYTES + hashed_bytes()
+    """Estimate the bytes that this process has moved so far: newly touched memory, disk I/O, and files read for hashing."""
+    usage = resource.getrusage(resource.RUSAGE_SELF)
+    page_faults = usage.ru_minflt + usage.ru_majflt
+    return page_faults * resource.getpagesize() + (usage.ru_inblock + usage.ru_oublock) * BLOCK_BYTES + hashed_bytes()
 
 
 def _report() -> None:

@@ -3,10 +3,14 @@
 The class `Sealed` is the envelope. It holds the raw bytes of the result's tensors, their shapes and dtypes, and the
 receipts (timings) of the steps that made the result. `Sealed.of` packs a value, and `Sealed.open` unpacks it.
 
-Ray would send a tensor through torch's own pickling, which copies it twice. Raw buffers are sent out of band, six times as fast.
-A received buffer maps shared memory that looks writable, so one consumer's in-place operation would change what the
-next consumer reads. Therefore `open`, which copies, is the only access to the bytes.
-torch is imported only inside the functions that handle a tensor, because the dispatcher opens envelopes without tensors.
+Ray would send a tensor through torch's own pickling, which copies it twice. Raw bytes bypass the pickle stream (as
+out-of-band buffers of pickle protocol 5), which is six times as fast.
+
+Received bytes lie in the object store's shared memory, but look writable. An in-place operation by one stage would
+change what the next stage reads. So `open` is the only access to the bytes, and it copies them.
+
+torch is imported only inside the functions that handle a tensor. The dispatcher must not load torch, but it uses this
+module to open envelopes that contain no tensor, such as a job's final result.
 """
 
 import math
@@ -34,7 +38,10 @@ LARGE_BYTES = 1_000_000  # a smaller result is copied in the event loop, which i
 
 @dataclass(frozen=True)
 class TensorBytes:
-    """Holds a CPU tensor's bytes in their memory layout. The layout matters: kernels choose their order of summation by it."""
+    """Holds a CPU tensor's bytes in the order that they have in memory.
+
+    That order is preserved, because kernels choose their order of summation by the strides, and so round differently.
+    """
 
     dtype: "torch.dtype"
     shape: tuple[int, ...]
@@ -50,7 +57,7 @@ class TensorBytes:
         return cls(tensor.dtype, tuple(tensor.shape), order, dense.reshape(-1).view(torch.uint8).numpy())
 
     def copy(self) -> "Tensor":
-        """Return a new tensor, aligned as torch aligns."""
+        """Return a copy as a tensor. torch allocates its memory, so it has torch's usual alignment."""
         import torch
 
         dense = torch.empty([self.shape[dim] for dim in self.order], dtype=self.dtype)

@@ -1,9 +1,12 @@
-"""Generate the assignments of processes to GPUs ("arrangements") in which a sampler's replica spans several GPUs.
+"""Generate candidate layouts in which one replica spans several GPUs, to lower latency.
 
-Such a replica is a group of ranks, and lowers latency. Groups use the fastest GPUs, and each group has its own node.
-The other stages get the remaining GPUs, or share the ranks' GPUs. Under load each rank works on its own video, so a
-stage beside a rank slows only that video.
-Alternatively, all heavy stages of a model share one group (`shared_group.py`).
+Such a replica is a "group" of ranks. A "sampler" is a process with a denoising stage. An "arrangement" is a list of
+assignments of processes to GPUs. There are two kinds of arrangement:
+
+- `group_arrangements`: each sampler has its own groups. Groups use the fastest GPUs, and each group has its own node.
+  The other stages get the remaining GPUs, or share the ranks' GPUs. Under load, each rank works on its own video. So
+  a stage that shares a rank's GPU slows only that one video.
+- `shared_groups`: a model's "heavy" stages, which denoise or decode, share one group (see `shared_group.py`).
 """
 
 import math
@@ -34,36 +37,36 @@ def group_arrangements(
 ) -> Iterator[list[Assignment]]:
     """Yield arrangements for each group size.
 
-    `supplies` are the user's pools. If the fastest pool has several machines, a group's size must divide
-    `node_gpus`, the number of GPUs in one machine.
+    `supplies` are the user's pools of GPUs. `node_gpus` is the number of GPUs in one machine. If the fastest pool has
+    several machines, a group's size must divide `node_gpus`.
     """
     fastest, *slower = sorted(supplies, key=lambda each: -each.speed)
     samplers = [each for each in processes if each.is_sampler]
     others = [each for each in processes if not each.is_sampler]
     if not samplers or not all(fastest.gpu_kind.fits(each.min_bytes) for each in samplers):
         return
-    by_name = {model.name: model for model in models}
-    has_any_size = is_one_machine or fastest.count <= node_gpus
-    possible = {size for size in range(2, fastest.count + 1) if has_any_size or node_gpus % size == 0}
+    models_by_name = {model.name: model for model in models}
+    allows_any_size = is_one_machine or fastest.count <= node_gpus
+    possible_sizes = {size for size in range(2, fastest.count + 1) if allows_any_size or node_gpus % size == 0}
     # For each sampler: the group sizes that the hardware allows, and that speed the sampler up.
-    sizes = {each: sorted(possible.intersection(_sizes_of(each, by_name, fastest.gpu_kind))) for each in samplers}
-    # The other stages' fraction of all work, and the number of GPUs that corresponds to it.
-    fraction = sum(each.work for each in others) / max(sum(each.work for each in processes), MIN_SECONDS)
-    needed = math.ceil(fraction * fastest.count)
-    for maximum in sorted({size for own in sizes.values() for size in own}):
-        for reserved in sorted({0, 1, 2, needed, needed + 1}):  # GPUs to set aside for the other stages
-            ranks = _choose_ranks(sizes, fastest, gpu_count=fastest.count - reserved, max_ranks=maximum)
-            if maximum not in ranks.values():
+    sizes = {each: sorted(possible_sizes.intersection(_sizes_of(each, models_by_name, fastest.gpu_kind))) for each in samplers}
+    # The other stages' fraction of all work, and the same fraction of the GPUs.
+    others_fraction = sum(each.work for each in others) / max(sum(each.work for each in processes), MIN_SECONDS)
+    others_gpus = math.ceil(others_fraction * fastest.count)
+    for max_ranks in sorted({size for own in sizes.values() for size in own}):
+        for reserved in sorted({0, 1, 2, others_gpus, others_gpus + 1}):  # GPUs to set aside for the other stages
+            ranks = _choose_ranks(sizes, fastest, gpu_count=fastest.count - reserved, max_ranks=max_ranks)
+            if max_ranks not in ranks.values():  # no sampler got a group of this size
                 continue
             grouped = [_with_ranks(each, fastest.gpu_kind, ranks=count) for each, count in ranks.items()]
-            sampling = _fill(grouped, fastest, gpu_count=fastest.count - reserved)
-            # The GPUs that the groups leave.
-            left = replace(fastest, count=fastest.count - sum(assignment.count for assignment in sampling))
+            sampler_assignments = _fill(grouped, fastest, gpu_count=fastest.count - reserved)
+            # The fastest GPUs that no group uses.
+            spare = replace(fastest, count=fastest.count - sum(assignment.count for assignment in sampler_assignments))
             # Place the other stages either on the ranks' GPUs, or on the spare GPUs.
-            if beside := _beside_ranks(sampling, others):
+            if beside := _beside_ranks(sampler_assignments, others):
                 yield beside
-            for assignments in _on_spare_gpus(others, [left, *slower], is_one_machine=is_one_machine):
-                yield [*sampling, *assignments]
+            for assignments in _on_spare_gpus(others, [spare, *slower], is_one_machine=is_one_machine):
+                yield [*sampler_assignments, *assignments]
 
 
 def shared_groups(

@@ -18,31 +18,32 @@ ATTENTION = "scaled_dot_product_attention"  # the name of PyTorch's attention op
 class Operation(NamedTuple):
     """Describes one GPU kernel."""
 
-    flops: int  # of its matmuls, convolution or attention; 0 for any other kernel
-    moved: int  # the bytes that it reads and writes
-    name: str = ""  # of the PyTorch operation
-    numbers: Precision = "16 bits"  # its precision
+    flops: int  # FLOPs of a matmul, convolution or attention; 0 for any other kernel
+    moved: int  # the bytes that the kernel reads and writes
+    name: str = ""  # the name of the PyTorch operation
+    numbers: Precision = "16 bits"  # the number format in which the kernel computes
     backend: str = DEFAULT_BACKEND  # the attention backend; it matters only for attention
     is_fused: bool = False  # it is one of our fused Triton kernels
     is_replayed: bool = False  # it is part of a CUDA graph, so the CPU does not launch it separately
 
     @property
     def kind(self) -> KernelKind:
-        """The class of kernel, which selects the speed that applies. "product" is a matmul, and "memory" has no FLOPs."""
+        """The kind of kernel, which decides how fast a GPU runs it. "product" means a matmul, and "memory" a kernel without FLOPs."""
         if not self.flops:
             return "memory"
+        # A fused attention kernel has another name. Its backend identifies it: all other kinds have the default backend.
         if self.name == ATTENTION or self.backend != DEFAULT_BACKEND:
             return "attention"
         return "convolution" if "conv" in self.name else "product"
 
     def seconds(self, gpu: GPUKind) -> float:
-        """Return how long it takes on a GPU; nan where the GPU's speed is not known."""
+        """Return how long the kernel takes on a GPU, or nan if the GPU's speed is unknown."""
         if gpu.speeds is None:
             return math.nan
         return gpu.speeds.on_gpu(self.kind, flops=self.flops, moved=self.moved, numbers=self.numbers, backend=self.backend)
 
     def launch_seconds(self, gpu: GPUKind) -> float:
-        """Return how long the CPU takes to launch it."""
+        """Return how long the CPU takes to launch the kernel."""
         if gpu.speeds is None:
             return math.nan
         return 0.0 if self.is_replayed else gpu.speeds.on_host(is_fused=self.is_fused)
@@ -53,7 +54,10 @@ REPLAY = Operation(0, 0, "replay", is_fused=True)
 
 
 def fuse_operations(plain: Mapping[Operation, int], name: str, *, moved: int) -> Operation:
-    """Return the fused Triton kernel that replaces the `plain` operations. Of their FLOPs, only those of attention count."""
+    """Return the fused Triton kernel that replaces several operations. Only the FLOPs of attention are counted.
+
+    `plain` maps each replaced operation to the number of times that it runs.
+    """
     attentions = {each: count for each, count in plain.items() if each.kind == "attention"}
     if not attentions:
         return Operation(0, moved, name, is_fused=True)

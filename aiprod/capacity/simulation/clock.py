@@ -1,9 +1,11 @@
 """Keep the simulation's pending events in time order, on clocks that slow down when work competes for cores or GPUs.
 
-All work on a machine slows down by the same factor. So each machine has a virtual clock that runs slower by that
-factor, and its events are scheduled at a "reading" of that clock. Their order then stays valid, however often the
-speed changes.
-`now` is always the simulation's global time, which never slows down. Work that shares no cores uses a clock of constant speed.
+When a machine has too few cores, all work on it slows down by the same factor. So each machine has a virtual clock,
+which runs slower by that factor. The time that this clock shows is its "reading". Events are scheduled at a reading,
+so their order stays valid however often the speed changes.
+
+`now` is always the simulation's global time, which never slows down.
+Work that does not compete for cores uses a clock of constant speed.
 """
 
 from collections.abc import Callable, Sequence
@@ -14,7 +16,8 @@ from typing import Any
 
 from aiprod.capacity.simulation.model import Machine
 
-Callback = Callable[[Any, float], None]  # an event's callback; takes the event's subject and the current time
+# An event's callback. It takes the event's "subject" (any value that was scheduled with the event) and `now`.
+Callback = Callable[[Any, float], None]
 
 
 class Clock:
@@ -49,10 +52,10 @@ class Clock:
             return
 
         def end(subject: Any, now: float) -> None:
-            self.want(-1, now)
+            self.want(-1, now)  # release the core
             callback(subject, now)
 
-        self.want(1, now)
+        self.want(1, now)  # occupy one core
         self.at(self.read(now) + seconds, end, subject)
 
     def want(self, threads: float, now: float) -> None:

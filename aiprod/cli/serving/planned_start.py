@@ -24,7 +24,7 @@ from aiprod.cli.serving.rehearsal_process import COSTS, FAILURE, start_rehearsal
 from aiprod.cli.serving.server_setup import ServerError
 from aiprod_components.errors import InvalidRequestError
 
-MAX_WORKING_BYTES = 20e9  # bytes beyond the weights that suffice for any stage of any default video
+MAX_WORKING_BYTES = 20e9  # assumed upper bound of the GPU memory, beyond the weights, that a stage needs for a default video
 
 
 @contextmanager
@@ -40,9 +40,14 @@ def planned_config(
 ) -> Iterator[None]:
     """Write a config to `path`, and print its layout and expected performance with `say`.
 
-    If the start does not wait for the rehearsal, a thread prints the performance later, while the block runs.
-    `models` has each family's args. `request` has the fields of the typical request, and `slo` its latency goal. With `pools`, each
-    stage gets its own deployment. The file includes the `api_args`, so that a saved config keeps its authentication and moderation.
+    If the server's start does not wait for the rehearsal, a thread prints the performance later, during the `with` block.
+
+    - `models`: the `args` of each family, as the config will have them.
+    - `request`: the fields of the typical request, for which the layout is planned.
+    - `slo`: the latency goal for that request.
+    - `pools`: whether each stage gets its own deployment.
+    - `api_args`: the API's settings. They are written too, so that a saved config keeps its authentication and moderation.
+
     Raises AiprodError and ServerError.
     """
     goal = None if slo is None else parse_slo(slo)
@@ -52,7 +57,7 @@ def planned_config(
         from aiprod.capacity.layouts.workload import plan_requests
 
         plan_requests(typical_requests(models, request), families)  # validates the request before the rehearsal's process starts
-    # An architecture without an `outline` of its networks has no weights here: it calls another server.
+    # `outline` builds a model's networks without weights. Only an architecture that calls another server has no `outline`.
     remote = [family.name for family in families if family.architecture.outline is None]
     is_remote = len(remote) == len(families)
     gpus = [] if is_remote else generated_config.find_gpus()

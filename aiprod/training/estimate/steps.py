@@ -1,4 +1,7 @@
-"""Estimate the memory and FLOPs of one training step, for each part (network or phase) of a new model."""
+"""Estimate the memory and FLOPs of one training step, for each part of a new model.
+
+A part is what is trained in one go: a network, such as the VAE, or one phase of a network's training.
+"""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
@@ -43,13 +46,16 @@ class BatchCost:
 
     clips: float  # number of clips
     flops: float
-    layers: float  # passes through a layer, forward and backward; launching each takes CPU time
+    layers: float  # number of times that a layer runs, forward or backward; each run takes CPU time to launch
     activations: float  # bytes of activations on the device when the backward pass begins
-    working: float = 0  # bytes of activations that remain when it ends
+    working: float = 0  # bytes of activations that are still on the device when the backward pass ends
     offloaded: float = 0  # bytes of activations that are offloaded to RAM
 
     def mixed(self, other: "BatchCost", *, fraction: float) -> "BatchCost":
-        """Return the mean cost if a given fraction of the batches are `other`, with the memory of the larger batch."""
+        """Return the cost of a mix in which `fraction` of the batches cost `other`, and the rest cost `self`.
+
+        Clips and FLOPs are averaged. The other fields are those of the batch with more activations.
+        """
         larger = max(self, other, key=lambda each: each.activations)
         return replace(
             larger, clips=self.clips + fraction * (other.clips - self.clips), flops=self.flops + fraction * (other.flops - self.flops)

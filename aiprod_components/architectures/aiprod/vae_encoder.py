@@ -41,7 +41,8 @@ class PreparedImage:
     pixels: UInt8[Tensor, "1 1 H W 3"]
 
 
-# What `prepare` returns. The calls that encode a clip's tail read no file, so they are returned unchanged.
+# What `prepare` returns. A "tail" is the last frames of a clip, which are encoded as the start of the next clip.
+# The two calls that encode a tail read no file, so `prepare` returns them unchanged.
 _Prepared = PreparedImage | PreparedFrames | EncodeTail | EncodeDecodedTail
 _Call = EncodeImage | FramesCall | _Prepared
 
@@ -51,7 +52,8 @@ class VAEEncoder:
 
     def __init__(self, family: Family, *, device: torch.device) -> None:
         self._vae = cast(VideoVAE, load_shared(family, "vae_encoder", "vae", device=device))
-        # The memory budget decides the size of the VAE's tiles. With the option `reference`, the tiles are fixed.
+        # The memory budget decides the size of the VAE's tiles. The family's option `reference` asks for the plain,
+        # unoptimized computation. Then the budget is NO_BUDGET, which selects the same small tiles on every device.
         self._budget = NO_BUDGET if cast(BackboneOptions, family.options).reference else memory_budget_of(family, device)
         self._family = family
         self._grid = family.grid
@@ -66,7 +68,8 @@ class VAEEncoder:
 
     def working_bytes(self, call: Any) -> float:
         """Estimate the working memory that encoding takes on the device."""
-        return working_bytes(self._budget, self._vae, self._grid.shape_of(video_of(call))[1:])
+        latent_size = self._grid.shape_of(video_of(call))[1:]  # frames, height and width, without the channels
+        return working_bytes(self._budget, self._vae, latent_size)
 
     def prepare(self, call: _Call, progress: Progress) -> _Prepared:
         if isinstance(call, EncodeImage):

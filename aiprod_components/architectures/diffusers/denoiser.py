@@ -1,4 +1,4 @@
-"""Run the denoiser stage of a diffusers model step by step, with the loop, scheduler and guidance of its own pipeline."""
+"""Run the denoiser stage of a diffusers model step by step, with the loop, scheduler and guidance of its diffusers pipeline."""
 
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -29,21 +29,25 @@ from aiprod_components.tensors import TensorTree
 class _SteppingTransformers(Transformers):
     """One rank's transformers, together with a diffusers pipeline that drives them.
 
-    Each rank has its own pipeline, so that a subgroup of the ranks can take whole sampler steps without the others.
+    A replica's ranks can split into subgroups, which work on different requests. Each rank has its own pipeline, so
+    that a subgroup can take whole sampler steps without the other ranks.
     """
 
     def __init__(self, family: DiffusersFamily, stage: str, device: torch.device) -> None:
         super().__init__(family, stage, device)
-        self.pipeline = PartialPipeline(family, outline_parts(family, self.modules, device=device), device=device)
+        # The pipeline gets the real transformers, and placeholders without weights for other stages' networks, such as the VAE.
+        parts = outline_parts(family, self.modules, device=device)
+        self.pipeline = PartialPipeline(family, parts, device=device)
 
     def step(self, states: Sequence[LoopState]) -> list[LoopState]:
+        """Take one sampler step for each request in `states`."""
         subgroup = computing_subgroup()
         # Whether the two guidance passes run side by side, each on half of the subgroup's ranks.
         divides_passes = subgroup is not None and self.parallelism.divides_passes(subgroup.group.size())
         return _take_steps(self.pipeline, states, self.predict, divides_passes=divides_passes)
 
     def without_step_inputs(self, state: LoopState) -> LoopState:
-        """Return the state without its cached passes, which are large."""
+        """Return the state without the large tensors that only the next step reads: the results cached for step skipping."""
         return replace(state, cached={}) if state.cached else state
 
 
@@ -54,7 +58,7 @@ class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
     starts_with_latents = False  # the pipeline creates the latents in its first step
 
     def __init__(self, family: DiffusersFamily, *, device: torch.device, ranks: Ranks | None = None) -> None:
-        """Load the transformers. With `ranks`, other processes compute a shard of every pass."""
+        """Load the transformers. If `ranks` is given, the replica's other processes each compute a shard of every pass."""
         self._family = family
         self._device = device
         # Previews come from the tiny decoder if there is one, and otherwise from a map of latents to colours.
@@ -66,7 +70,7 @@ class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
         self._pipeline = self._transformers.pipeline
         # Sizes for the estimate of a call's working memory.
         self._token_bytes = count_token_bytes(self._transformers.modules.values())
-        self._incoming_weight_bytes = arriving_bytes(family, self.stage)
+        self._incoming_weight_bytes = arriving_bytes(family, self.stage)  # offloaded weights that are on the GPU during a pass
 
     def run(self, call: Sample | Pause | PreparedSampling, progress: Progress) -> TensorTree:
         return run_steps(self, call, progress)

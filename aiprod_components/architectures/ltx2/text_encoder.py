@@ -1,7 +1,7 @@
-"""Encode prompts for LTX-2 with Gemma and the connectors, which turn its hidden states into embeddings for video and for audio.
+"""Encode prompts for LTX-2, with the language model Gemma and the "connectors".
 
-The connectors run in this stage, so that only their output (6 MB per prompt) is sent on, and not their input (385
-MB).
+The connectors are networks that turn Gemma's hidden states into embeddings for video and for audio. They run in this
+stage, so that the next stage receives only their output (6 MB per prompt), and not the hidden states (385 MB).
 """
 
 from functools import partial
@@ -23,7 +23,7 @@ from aiprod_components.tensors import PromptEmbeds
 
 
 class LTX2PromptEncoder:
-    """The text encoder stage. Stages in one process share its networks (`load_once`)."""
+    """The text encoder stage. If another stage in the process has loaded the same network, `load_once` reuses that copy."""
 
     def __init__(self, family: LTX2Family, *, device: torch.device) -> None:
         def load_encoder() -> Any:
@@ -33,9 +33,9 @@ class LTX2PromptEncoder:
         def load_connectors() -> Any:
             return adapt_rope_to_device(family.load("connectors"), device).to(device)
 
-        source = partial(StageNetwork, family, "text_encoder")
-        self._encoder = load_once(source("text_encoder"), load_encoder, device=device)
-        self._connectors = load_once(source("connectors"), load_connectors, device=device)
+        network_key = partial(StageNetwork, family, "text_encoder")  # identifies a network by its family, stage and name
+        self._encoder = load_once(network_key("text_encoder"), load_encoder, device=device)
+        self._connectors = load_once(network_key("connectors"), load_connectors, device=device)
         self._tokenizer = family.tokenizer()
         # Gemma was trained with padding on the left.
         self._tokenizer.padding_side = "left"
@@ -51,9 +51,10 @@ class LTX2PromptEncoder:
         """
         texts = [text for text in (call.negative_prompt, cast(str, call.prompt)) if text is not None]
         states, masks = zip(*(self._read(text) for text in texts), strict=True)
-        parts = self._connectors(torch.cat(states), torch.cat(masks), padding_side="left")  # for video, for audio, and the mask
-        progress.advance(1, 1)
-        by_text = list(zip(*(part.cpu().split(1) for part in parts), strict=True))  # in the order of `texts`
+        # The outputs are the video embeddings, the audio embeddings and the mask. Each has one row for each text.
+        outputs = self._connectors(torch.cat(states), torch.cat(masks), padding_side="left")
+        progress.advance(1, 1)  # 1 of 1 done
+        by_text = list(zip(*(output.cpu().split(1) for output in outputs), strict=True))  # the three outputs for each of `texts`
         embeds, audio_embeds, mask = by_text[-1]
         if call.negative_prompt is None:
             return PromptEmbeds(embeds, mask.bool(), audio_embeds=audio_embeds)

@@ -1,6 +1,4 @@
-"""Check that an uploaded clip is long enough for the requested video, and warn about the parts of its audio that are
-lost.
-"""
+"""Check that an uploaded clip is long enough for the requested video, and warn if parts of the clip's audio are lost."""
 
 import math
 
@@ -9,22 +7,23 @@ from aiprod_components.media.footage import probe_footage
 from aiprod_components.values import Footage, LatentGrid, Loss
 
 STEREO = 2  # number of channels
-SMALL_CUT = 0.1  # seconds; encoders pad audio by up to this much, so cutting that off loses nothing
+SMALL_CUT = 0.1  # seconds; encoders pad audio by up to this much, so cutting off so little needs no warning
 
 
 def covering_length(frames: int, grid: LatentGrid) -> int:
-    """Round a frame count up to the next length that the latent grid allows."""
-    minimum = grid.frames_in(1)
+    """Round a frame count up to the next length that the latent grid allows, such as 1, 9, 17, ... if `grid.time` is 8."""
+    minimum = grid.frames_in(1)  # the video frames in one latent frame: the shortest video
     return minimum + max(math.ceil((frames - minimum) / grid.time), 0) * grid.time
 
 
 def max_frames_from_clip(footage: Footage, *, frame_rate: float, grid: LatentGrid) -> int:
     """Return the max frame count of a video that is made from this clip.
 
-    That is the clip's length rounded up to a length that the latent grid allows; the clip's last frame is repeated to fill it.
+    The video may be one frame longer than the clip, or as long as the clip's length rounded up to the latent grid.
+    The clip's last frame is repeated to fill the difference.
     """
-    covered = probe_footage(footage).frames_at(frame_rate)  # one more than the frames that the clip really has
-    return max(covered, covering_length(covered - 1, grid))
+    clip_frames_plus_one = probe_footage(footage).frames_at(frame_rate)  # `frames_at` allows for one missing frame
+    return max(clip_frames_plus_one, covering_length(clip_frames_plus_one - 1, grid))
 
 
 def check_clip_length(footage: Footage, *, num_frames: int, frame_rate: float, grid: LatentGrid, field: str) -> None:
@@ -42,9 +41,12 @@ def has_readable_audio(footage: Footage) -> bool:
 
 
 def audio_warnings(footage: Footage, *, field: str = "reference_video") -> list[str]:
-    """Return warnings about what is lost of a clip's audio when a video keeps or follows it."""
+    """Return warnings about the parts of a clip's audio that are lost when a video keeps or follows that audio.
+
+    `field` is the path of the clip in the request. A `Loss` is a warning that a part of that field is not used.
+    """
     shape = probe_footage(footage)
-    name = field.partition(".")[0]
+    name = field.partition(".")[0]  # the request's top-level field
     if shape.sound_tracks and not shape.sound_seconds:
         return [Loss(f"{field}: its audio cannot be decoded, so it counts as silent; save the clip with AAC audio", field=name)]
     warnings: list[str] = []

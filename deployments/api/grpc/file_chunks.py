@@ -1,6 +1,7 @@
-"""Describe a file that is sent over gRPC in chunks.
+"""Define the message with which the ingress asks the front to send a file to a gRPC client in chunks.
 
-Normally the front, our layer in Serve's proxy, reads the file and sends the chunks. Without the front, the ingress does.
+The front is our code inside Serve's proxy (`api/front/`). It reads a large file itself, so the file's bytes need not
+pass through the ingress. If the proxy runs without the front, the ingress reads the file and sends the chunks.
 """
 
 import json
@@ -22,9 +23,10 @@ class FileChunks:
 
     file: FileRange
     media_type: str
-    size: int = 0  # bytes of the whole file, or 0 in a stream
+    size: int = 0  # bytes of the whole file, or 0 if the video is streamed while it is made
     etag: str = ""
-    shift: int = 0  # added to an offset in the file, to get the offset in the video that the client receives
+    # In a stream, the file holds only a part of the video. An offset in the file plus `shift` is the offset in the video.
+    shift: int = 0
 
     def chunk(self, data: bytes, offset: int) -> pb.VideoChunk:
         return pb.VideoChunk(data=data, offset=offset + self.shift, media_type=self.media_type, size=self.size, etag=self.etag)

@@ -26,7 +26,7 @@ class Access:
     - A request from a browser must come from the server's own page, or from one of `allowed_origins`.
     - The client must run as the same user as the server, unless it reads the metrics.
 
-    A request with a signed link needs to pass only the first check.
+    A signed link is a URL with a token that opens one job's output. A request for it needs to pass only the first check.
     """
 
     service: VideoService
@@ -39,7 +39,7 @@ class Access:
     async def authorize(self, request: Request, scope: str, *, is_poll: bool) -> Caller:
         """Return the caller, who needs the permission `scope`. Raises UnauthenticatedError, ForbiddenError or RateLimitedError.
 
-        `is_poll` says that the request only reads the caller's own jobs or files, which has a separate rate limit.
+        `is_poll` says that the request only reads the caller's own jobs or files. Such requests have a separate rate limit.
         """
         key = bearer_key(request.headers.get("authorization"))
         is_keyless = not await self.service.authenticator.needs_keys(key)

@@ -1,4 +1,4 @@
-"""Select the torch device that Ray has granted this process, and apply the settings that torch reads before first using it."""
+"""Select the torch device of a replica's process, and apply the torch settings that must precede the device's first use."""
 
 import os
 import tempfile
@@ -29,19 +29,20 @@ TRITON_CACHE_VARIABLE = "TRITON_CACHE_DIR"
 
 
 def granted_device() -> torch.device:
-    """Return the GPU that this actor's deployment names or that Ray has assigned, or else the CPU.
+    """Return the device on which this Ray actor computes: its GPU, or the CPU if it has no GPU.
 
-    Call it before anything initializes CUDA. Outside a Ray actor, it returns the best available device.
+    Ray assigns the GPU, unless the actor's deployment lists the GPUs that its replicas must use (see `choice.py`).
+    Call this function before anything initializes CUDA. Outside a Ray actor, it returns the best available device.
     Raises ConfigError if the GPU cannot be used, or if the process already uses another GPU.
     """
     if not ray.is_initialized() or ray.get_runtime_context().get_actor_id() is None:
         return best_device()
     gpus = [str(each) for each in ray.get_gpu_ids()]
-    if (gpu := take_gpu()) is not None:  # a GPU from the deployment's own list (`choice.py`) overrides Ray's choice
+    if (gpu := take_gpu()) is not None:  # the deployment lists its GPUs, which overrides Ray's choice
         gpus = [gpu]
     if not gpus and has_gpu():
         log.warning("this replica computes on the CPU: its node has a GPU, but its ray_actor_options have no num_gpus")
-    # Ray shows all GPUs to an actor that has none, and libraries open a context on any that they see.
+    # An actor to which Ray has assigned no GPU can see all GPUs. Hide them, or libraries would open CUDA contexts there.
     os.environ["CUDA_VISIBLE_DEVICES"] = ",".join(gpus)
     set_up_torch()
     if not gpus:
@@ -57,9 +58,9 @@ def granted_device() -> torch.device:
 
 
 def check_given_gpu() -> None:
-    """Raise ConfigError if this process uses a different GPU than CUDA_VISIBLE_DEVICES names. Pass if that cannot be determined."""
-    own = current_gpu_uuid()  # the GPU that this process uses
-    named = own and visible_gpu_uuid()  # the GPU that it should use
+    """Raise ConfigError if this process uses a different GPU than CUDA_VISIBLE_DEVICES names. Do nothing if either is unknown."""
+    own = current_gpu_uuid()  # the GPU that this process uses, or None if unknown
+    named = own and visible_gpu_uuid()  # the GPU that it should use; looked up only if `own` is known
     if named is None or named == own:
         return
     raise ConfigError(

@@ -1,7 +1,8 @@
-"""Train the miniature's camera LoRAs: a small one for each camera move, and one per stage that all moves share.
+"""Train the LoRAs that move the camera in the miniature, which is the demo model.
 
 A camera move is visible only over a patterned background, and drawing such backgrounds is most of what the LoRAs must
-learn. The shared LoRA learns that. So all these LoRAs are trained together, on the clips of all moves.
+learn. So each of stage 1 and stage 2 has one shared LoRA, which learns the backgrounds for all moves. Stage 1 also has
+a small LoRA for each move. A stage's LoRAs are trained together, on the clips of all moves.
 """
 
 import random
@@ -34,12 +35,12 @@ MAX_WEIGHTED_NOISE = 0.88
 
 
 class CameraRecipe(RenderedFlowRecipe):
-    """Configures the camera LoRAs of stage 1 (`patterns`) or of stage 2 (`patterns_refiner`)."""
+    """Configures the camera LoRAs of one stage. `component` names the shared LoRA: `patterns` in stage 1, `patterns_refiner` in stage 2."""
 
     component: Literal["patterns", "patterns_refiner"]  # pyright: ignore[reportIncompatibleVariableOverride]
     shared: Factors  # rank and layers of the LoRA that all moves share
     moves: Factors | None = None  # rank and layers of each move's LoRA; stage 2 needs none, since its draft shows the move
-    things: PositiveFloat = 1  # loss weight of the tokens that show an object, which are few beside the background's
+    things: PositiveFloat = 1  # loss weight of the tokens that show an object; they are far fewer than the background's tokens
 
 
 class CameraObjective(FlowObjective):
@@ -49,6 +50,7 @@ class CameraObjective(FlowObjective):
         super().__init__(recipe, workspace_in(output), recipe.source(output), load_prompt_encoder(output, recipe.device))
         self._object_weight = recipe.things
         self.lora = Adapters(self.model, **recipe.shared.model_dump())
+        # `stack` gives each layer one LoRA per camera move. `velocity_error` chooses the LoRA for each clip.
         self.moves = None if recipe.moves is None else Adapters(self.model, **recipe.moves.model_dump(), stack=(len(CAMERAS),))
         self.model.add_module("lora", self.lora)
         self.model.add_module("moves", self.moves)

@@ -1,6 +1,7 @@
-"""Represent an INT8 or NVFP4 weight as a lazy tensor that still has its codes and scales, so that its layer can stay quantized.
+"""Represent INT8 and NVFP4 weights while a checkpoint loads, so that their layers can stay quantized.
 
-A lazy tensor is read from its file only when it is needed. "Codes" are the quantized integer values.
+Such a weight is a lazy tensor, which is read from its file only when it is needed. It looks like the dequantized
+weight, but still has its scales and its "codes", which are the quantized integer values.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -23,8 +24,9 @@ SPLIT_FUNCTIONS = (torch.chunk, torch.split, Tensor.chunk, Tensor.split)  # the 
 class Format(Protocol):
     """A quantized format. A weight's `parts` are its tensors (codes and scales), by their names in the layer."""
 
-    # Returns the number of columns of the dequantized weight.
-    def count_columns(self, codes: Tensor) -> int: ...
+    def count_columns(self, codes: Tensor) -> int:
+        """Return the number of columns of the dequantized weight."""
+        ...
 
     def dequantize(self, parts: Mapping[str, Tensor]) -> Tensor:
         """Dequantize the weight to FP32."""
@@ -37,7 +39,11 @@ class Format(Protocol):
 
 @dataclass(frozen=True)
 class Int8:
-    """INT8 with one scale per row. `group` is the group size of the ConvRot rotation, or None without it."""
+    """INT8 with one scale per row.
+
+    In the variant ConvRot, each row was rotated in groups of `group` values before quantization, to spread outliers
+    (see `kernels/int8.py`). `group` is None for a weight that was not rotated.
+    """
 
     group: int | None
 
