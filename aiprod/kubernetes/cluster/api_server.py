@@ -26,13 +26,13 @@ except ImportError as error:
 
 REQUEST_SECONDS = 30.0  # the timeout of one request
 WATCH_SECONDS = 300  # how long one watch request stays open
-# Retry only when the API server says that it is busy (429).
+# Retry only when the API server says that it is busy (429): up to 3 times, for any HTTP method, waiting at most 5 s each time.
 RETRIES = Retry(total=3, connect=0, read=0, other=0, status_forcelist=[429], allowed_methods=None, raise_on_status=False, retry_after_max=5)
 # The content types of Kubernetes' kinds of PATCH request.
 APPLY_PATCH = "application/apply-patch+yaml"
 JSON_PATCH = "application/json-patch+json"
 MERGE_PATCH = "application/merge-patch+json"
-STATUS_HINTS = {  # the hint for each HTTP status
+STATUS_HINTS = {  # advice that is added to the error message, by HTTP status
     401: "log in to the cluster again, or name another --context",
     403: "docs/clusters/kubernetes.md lists the rights that each command needs",
 }
@@ -56,8 +56,8 @@ class UnavailableError(KubernetesError):
 class ApiServer:
     """A client for the API server of one kubeconfig context.
 
-    Callers pass URL paths. The `kubernetes` package's dynamic client would build them, but it discovers resource kinds without
-    a timeout, and caches them in a file.
+    Callers build the URL paths themselves. The `kubernetes` package has a dynamic client that could build them, but it is
+    not used: it asks the server for the resource kinds without a timeout, and caches the answer in a file.
     """
 
     def __init__(self, context: str | None, *, warn: Callable[[str], None]) -> None:

@@ -1,16 +1,20 @@
-"""Build an mp4's media type with its codecs string (RFC 6381) from its header. A browser's MediaSource needs it to play a stream."""
+"""Build the media type of a streamed mp4, such as `video/mp4; codecs="avc1.64001f, mp4a.40.2"` (RFC 6381).
+
+A browser's MediaSource API needs the media type, with the codecs, to play a stream.
+"""
 
 
 def media_type_of(header: bytes) -> str:
-    """Return the media type of one of our streams."""
-    # "mp4a.40.2" is AAC-LC.
+    """Return the media type of an mp4 that AIPROD has encoded. `header` is the start of the file."""
+    # An mp4 consists of "boxes" with four-letter names. The box `avcC` marks H.264 video, and `mp4a` marks audio.
+    # Our video is H.264 or H.265, and our audio is always AAC-LC ("mp4a.40.2").
     video = _name_h264(header) if b"avcC" in header else _name_h265(header)
     audio = ", mp4a.40.2" if b"mp4a" in header else ""
     return f'video/mp4; codecs="{video}{audio}"'
 
 
 def _name_h264(header: bytes) -> str:
-    """Return the codec string of H.264: the profile, constraints and level that follow the version in the box `avcC`."""
+    """Return the codec string of H.264. Bytes 1 to 3 of the box `avcC` are the profile, the constraints and the level."""
     record = header.partition(b"avcC")[2]
     return f"avc1.{record[1:4].hex()}"
 
@@ -18,11 +22,12 @@ def _name_h264(header: bytes) -> str:
 def _name_h265(header: bytes) -> str:
     """Return the codec string of H.265, from the profile, tier, level and constraints in the box `hvcC`.
 
-    The string has the 32 flags of the compatible profiles in reverse bit order.
+    The format requires the 32 profile compatibility flags in reverse bit order.
     """
     record = header.partition(b"hvcC")[2]
-    profile = record[1] & 0x1F
-    tier = "H" if record[1] & 0x20 else "L"
+    profile = record[1] & 0x1F  # the low five bits
+    tier = "H" if record[1] & 0x20 else "L"  # the next bit: High or Main tier
     compatible = int(f"{int.from_bytes(record[2:6]):032b}"[::-1], 2)
     constraints = "".join(f".{byte:02X}" for byte in record[6:12].rstrip(b"\0"))
-    return f"hvc1.{profile}.{compatible:X}.{tier}{record[12]}{constraints}"
+    level = record[12]
+    return f"hvc1.{profile}.{compatible:X}.{tier}{level}{constraints}"
