@@ -1,6 +1,7 @@
 """Process an iterable of any length with a bounded number of requests in flight, and yield one Result per item.
 
-`each_result` is the loop behind `create_many` and `follow`. An `Exchange` does the sending, over HTTP or gRPC.
+The client's methods `create_many` (which creates videos) and `follow` (which waits for videos to end) both use the loop
+`each_result`. The loop sends its requests through an `Exchange`, over HTTP or gRPC.
 """
 
 import logging
@@ -16,18 +17,19 @@ from aiprod_client.errors import AiprodClientError
 from aiprod_client.retries import pause_for
 from aiprod_client.settings import VideoSettings
 
-IN_FLIGHT = 100  # how many videos are followed at once by default
+IN_FLIGHT = 100  # how many items may wait for their result at once, by default
 MAX_IN_FLIGHT = 1000  # the server's limit on that number
-MAX_KEY_LENGTH = 200  # the most characters of the user's idempotency key; an index is appended, and the server allows 255
+# The max length of the user's idempotency key. It is below the server's limit of 255, since each item's index is appended.
+MAX_KEY_LENGTH = 200
 DEFAULT_PATIENCE = 300.0  # the default `patience`: seconds to wait for a stopped server to come back
 GATHER_SECONDS = 1.0  # how long `follow` collects ids from the iterable before it asks about them
-RECONNECT_SECONDS = 1.0  # between two tries to reach a server that has stopped
+RECONNECT_SECONDS = 1.0  # the pause between two tries to reach a server that has stopped
 
 log = logging.getLogger("aiprod_client")
 
 T = TypeVar("T")
-Q = TypeVar("Q")  # a prepared request
-Q_contra = TypeVar("Q_contra", contravariant=True)
+Q = TypeVar("Q")  # a request in the form that an `Exchange` sends
+Q_contra = TypeVar("Q_contra", contravariant=True)  # like Q, for the type parameter of `Exchange`
 V = TypeVar("V")  # a video job, as the protocol represents it
 Items = Iterable[T] | AsyncIterable[T]
 Sleep = Callable[[float], Awaitable[None]]
@@ -38,7 +40,8 @@ PromptRequest = str | tuple[str, VideoSettings]  # one request: a prompt, alone 
 class Result(Generic[V]):
     """The outcome of one item of `create_many` or `follow`: its `index` in the iterable, its `video`, and its `error` or None.
 
-    A refused request and an unknown id have no `video`. A video that failed or was cancelled has both.
+    If the request was refused or the id is unknown, `video` is None. If the video failed or was cancelled, both `video` and
+    `error` are set.
     """
 
     index: int
@@ -54,7 +57,7 @@ class Exchange(Protocol[Q_contra, V]):
     async def __call__(self, pending: Mapping[str, Q_contra], /, *, wait: bool) -> list[tuple[str, V | None, AiprodClientError | None]]:
         """Send those `pending` requests that have not been sent yet, and return the results that have arrived, as (key, video, error).
 
-        With `wait`, it may block until there is a result.
+        `pending` has each request under its key. With `wait`, the call may block until there is a result.
         """
         ...
 

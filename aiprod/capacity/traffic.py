@@ -1,8 +1,10 @@
-"""Read traffic files, and generate their request arrivals identically for simulations and load tests.
+"""Read traffic files, and generate the times at which their requests arrive. Simulations and load tests get the same times.
 
-A traffic file lists classes of requests, each with its own arrival pattern. Arrival times do not depend on how
-earlier requests fared (open loop). Each class has its own random generator, so changing one class does not change
-the arrivals of the others.
+A traffic file describes the load on a server. It lists "classes": kinds of request, such as short and long videos. Each class
+has its own arrival pattern, such as `Poisson` or `Bursts`.
+
+Arrival times do not depend on the responses to earlier requests (open loop). Each class has its own random generator, so
+changing one class does not change the arrivals of the others.
 """
 
 from collections.abc import Mapping
@@ -18,7 +20,7 @@ from aiprod_components.files.written_values import Strict
 
 Floats = NDArray[np.float64]
 Positive = Annotated[float, Field(gt=0, allow_inf_nan=False)]
-MAX_ARRIVALS = 20_000_000  # of one class, so that they fit in memory
+MAX_ARRIVALS = 20_000_000  # the limit for one class, so that its arrival times fit in memory
 # The generated prompts cycle through these.
 SUBJECTS = ("a red ball moves right", "a blue cube orbits", "a green ring bounces", "a yellow ball grows", "a white cube moves up")
 
@@ -31,12 +33,13 @@ class Poisson(Strict):
 
     def times(self, seconds: float, rng: np.random.Generator) -> Floats:
         """Return the sorted arrival times within the first `seconds`."""
-        # Sum exponential gaps at a rate of 1 until they cover the period. Dividing by the rate afterwards means
-        # that another rate gives the same pattern, only stretched.
-        drawn = np.cumsum(rng.exponential(size=_bounded(self.per_second * seconds)))
-        while drawn[-1] < self.per_second * seconds:
-            drawn = np.concatenate([drawn, drawn[-1] + np.cumsum(rng.exponential(size=64))])
-        return drawn[drawn < self.per_second * seconds] / self.per_second
+        # Draw arrivals at a rate of 1 per second, and divide by the real rate at the end. So another rate gives the same
+        # pattern, only stretched.
+        first_draw_size = _bounded(self.per_second * seconds)  # a little more than the expected number; raises if that is too many
+        unit_times = np.cumsum(rng.exponential(size=first_draw_size))
+        while unit_times[-1] < self.per_second * seconds:  # draw more gaps until the period is covered
+            unit_times = np.concatenate([unit_times, unit_times[-1] + np.cumsum(rng.exponential(size=64))])
+        return unit_times[unit_times < self.per_second * seconds] / self.per_second
 
     def scaled(self, factor: float) -> Self:
         """Return the same pattern, `factor` times as dense."""
@@ -53,7 +56,7 @@ class Bursts(Strict):
 
     def times(self, seconds: float, rng: np.random.Generator) -> Floats:
         begins = np.arange(0.0, seconds, self.every)
-        _bounded(len(begins) * self.size)  # only to refuse too many arrivals
+        _bounded(len(begins) * self.size)  # called only because it raises an error above MAX_ARRIVALS
         spread = rng.uniform(0.0, self.within, size=(len(begins), self.size)) if self.within else np.zeros((len(begins), self.size))
         times = np.sort((begins[:, None] + spread).ravel())
         return times[times < seconds]

@@ -1,7 +1,7 @@
 """Mark the files that our commands generate, so that training does not mistake them for clips of a dataset.
 
-The mark is the extended attribute in which curl and desktops record a file's creator. It changes neither the file's
-bytes nor its folder, and is not copied with the file.
+The mark is the extended attribute `user.creator`, in which programs such as curl record that they made a file.
+It does not change the file's bytes, and adds no other file to the folder. A plain copy of the file does not have the mark.
 """
 
 import os
@@ -23,5 +23,8 @@ def is_generated(file: Path) -> bool:
 
 
 def _mark_of(file: Path) -> bytes:
-    """Return the attribute's value. It includes the file's size, because an attribute survives when the file is overwritten."""
+    """Return the mark for a file.
+
+    An attribute survives when its file is overwritten. So the mark includes the file's size, which then usually differs.
+    """
     return f"AIPROD, {file.stat().st_size} bytes".encode()

@@ -1,5 +1,6 @@
-"""Define `distilled`, the fastest pipeline: stage 1 takes a few fixed steps, then its latents are upsampled and
-refined.
+"""Define `distilled`, the fastest pipeline.
+
+Stage 1 takes a few fixed sampler steps with distilled weights. Its latents are then upsampled, and refined in stage 2.
 """
 
 from typing import Literal
@@ -16,7 +17,8 @@ class Distilled(Upscaled, frozen=True):
     pipeline: Literal["distilled"] = "distilled"
 
     def record(self, steps: PlanBuilder, family: Family) -> None:
-        """Add the calls of both stages to the plan. The request's image, if any, conditions both."""
+        """Add the calls of stage 1 and stage 2 to the plan. If the request has an image, both stages use it as the first frame."""
         condition = first_frame(self)
         stage1 = distilled_stage1(self, family, condition=condition)
+        # `ChunkRecorder` splits a long video into chunks, and adds the calls for each. A short video is a single chunk.
         ChunkRecorder(self, steps, family).two_stages(stage1, upscale=self.upscale, condition_refiner=condition)

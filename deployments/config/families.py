@@ -37,9 +37,10 @@ def load_families(args: ApiArgs) -> LoadedFamilies:
     errors: dict[str, AiprodError] = {}
     for family in args.families:
         try:
-            # Wait while the weights are still being copied, which ends by itself. An outage may not end, so its retries have a timeout.
-            once_copied = partial(call_with_retries, family.make, retry_on=STILL_COPYING_ERRORS)
-            made = call_with_retries(once_copied, timeout=HUB_RETRY_SECONDS)
+            # The inner retries wait without a limit for weights that are still being copied, since copying ends by itself.
+            # The outer retries cover outages, such as an unreachable hub. An outage may not end, so they have a timeout.
+            make_when_copied = partial(call_with_retries, family.make, retry_on=STILL_COPYING_ERRORS)
+            made = call_with_retries(make_when_copied, timeout=HUB_RETRY_SECONDS)
             families[family.name] = made
             if made.warning is not None:
                 log.warning("model %s: %s", family.name, made.warning)

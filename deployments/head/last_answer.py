@@ -1,6 +1,7 @@
 """Cache the result of a query to Ray's head, so that callers can continue with the last value while the head is down.
 
-Ray's calls block until a lost head is replaced, and `serve.status()` is not thread-safe. So each query has its own thread.
+Ray's calls block until a lost head is replaced, so they run in a background thread. `serve.status()` is not thread-safe,
+so each `CachedHeadQuery` has a single thread of its own.
 """
 
 import asyncio
@@ -14,21 +15,21 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-ANSWER_SECONDS = 1.0  # callers wait this long after a query was sent, then use the last value
+ANSWER_SECONDS = 1.0  # callers wait for an answer until this long after the query was sent; then they use the last value
 
 T = TypeVar("T")
 
 
 class CachedHeadQuery(Generic[T]):
-    """Calls `ask` in a thread, one call at a time, and caches its last result in `value`.
+    """Calls `ask`, a function that queries the head, and caches its last result in `value`. Only one call runs at a time.
 
-    Until the first result arrives, `value` is the argument `unknown`. Use an instance in one event loop only.
+    `unknown` is the placeholder that `value` holds until the first result arrives. Use an instance in one event loop only.
     """
 
     def __init__(self, ask: Callable[[], T], *, unknown: T) -> None:
         self._ask = ask
         self.value = unknown
-        self._thread = ThreadPoolExecutor(1, "head")
+        self._thread = ThreadPoolExecutor(1, "head")  # one thread, whose name begins with "head"
         self._query: asyncio.Future[None] | None = None  # the latest query
         self._query_sent_at = self._answered_at = -math.inf
         self._created_at = time.monotonic()

@@ -1,4 +1,7 @@
-"""Define the moderator: the Serve deployment that scores a job's texts and sampled frames, and returns a verdict."""
+"""Define the moderator: the Serve deployment that checks a job's texts and sampled frames for forbidden content.
+
+A scorer (a classifier, or a remote server) scores each text or image. The verdict says whether the content is refused, and why.
+"""
 
 import asyncio
 import hashlib
@@ -25,11 +28,14 @@ from deployments.telemetry.setup import start_telemetry
 
 Items = Iterator[tuple[str, Item]]  # texts or images, each with its name for error messages
 
-MAX_CACHED_SCORES = 4096  # scores that are cached for retries
+MAX_CACHED_SCORES = 4096  # scores are cached so that a retried check need not score the same items again
 
 
 class Moderator(UnhealthyAfterShutdown):
-    """Runs the moderation steps of a plan, as a stage runs the other steps. It only reports: the dispatcher ends a refused job."""
+    """Runs the moderation steps of a plan, as a stage runs the other steps.
+
+    The moderator only returns the verdict. It is the dispatcher that ends a job whose content is refused.
+    """
 
     def __init__(self, args: ApiArgs) -> None:
         start_telemetry()
@@ -37,8 +43,8 @@ class Moderator(UnhealthyAfterShutdown):
         self._frames_per_second = args.moderation.frames_per_second  # frames to check per second of video
         self._artifacts = ArtifactStore(args.artifacts_url)
         self._replica = replica_id()
-        given = {"text": args.moderation.text, "pictures": args.moderation.pictures}
-        self._scorers = {kind: make_scorer(each, kind) for kind, each in given.items() if each is not None}
+        scorer_args = {"text": args.moderation.text, "pictures": args.moderation.pictures}
+        self._scorers = {kind: make_scorer(each, kind) for kind, each in scorer_args.items() if each is not None}
         # A Gate is a semaphore that tenants share fairly. It limits the concurrent calls to a scorer.
         self._gates = {kind: Gate(scorer.max_concurrency) for kind, scorer in self._scorers.items()}
         self._score_cache: dict[Hashable, Scores] = {}
@@ -50,7 +56,7 @@ class Moderator(UnhealthyAfterShutdown):
             scorer.check_health()
 
     async def check_preview(self, preview: InputImage, priority: JobPriority) -> Verdict:
-        """Return the verdict on a preview, which is no step of a plan. Raises ModeratorError."""
+        """Return the verdict on a preview of a running job. Previews are checked outside the plan. Raises ModeratorError."""
         return await self._check(self._frames(preview), priority, step=None)
 
     async def run(self, order: Order, /, **inputs: Sealed) -> Sealed:
@@ -59,7 +65,7 @@ class Moderator(UnhealthyAfterShutdown):
         Raises ModeratorError if no verdict can be reached.
         """
         began = time.time()
-        # Unpack the results of earlier steps, and put them into the call's arguments.
+        # `inputs` are the envelopes of earlier steps. Open them, and put their results into the call's arguments.
         call = cast(CheckRequest | CheckFrames, fill(order.call, {name: sealed.open() for name, sealed in inputs.items()}))
         file = call.file if isinstance(call, CheckFrames) else ""
         items = self._request_items(call) if isinstance(call, CheckRequest) else self._frames(file)

@@ -1,4 +1,4 @@
-"""Compute the memory and time of each model's stages by rehearsing its typical requests.
+"""Estimate the memory and time of each model's stages for the capacity planner, by rehearsing the model's typical requests.
 
 A rehearsal runs a request without weights, on PyTorch's meta device (`capacity/rehearsal`).
 """
@@ -26,7 +26,8 @@ from aiprod_components.stage_table import VAE_STAGES
 from aiprod_components.stages.vae_memory import budget_on_own_gpu
 from deployments.jobs.work import graph_of
 
-SMALL_VAE_FRACTION = 1 / 12  # a VAE that needs less than this fraction of a GPU's memory is not rehearsed with smaller tiles
+# A VAE is rehearsed with ever smaller tiles, until its working memory is at most this fraction of the smallest GPU's memory.
+SMALL_VAE_FRACTION = 1 / 12
 
 
 @dataclass(frozen=True)
@@ -35,7 +36,7 @@ class RehearsedRequest:
 
     request: VideoRequest
     rehearsal: Rehearsal
-    fraction: float = 1.0  # of the whole traffic
+    fraction: float = 1.0  # this request's fraction of all requests
     body: Mapping[str, Any] = field(default_factory=dict[str, Any])  # the JSON body that `request` was parsed from
 
 
@@ -46,14 +47,16 @@ def rehearse_models(
     *,
     with_ranks: bool = False,
 ) -> Costs:
-    """Return the costs of models, each given by its args. Raises AiprodError.
+    """Return the memory and time that the models' stages need on the GPUs of `pools`. Raises AiprodError.
 
-    `requests` are the typical requests, each a body and its weight in the traffic. `with_ranks` also computes times
-    on several GPUs.
+    Each of `models` is the `args` that build a family, as in serve_config.yaml.
+    Each of `requests` is a typical request's body with its relative frequency.
+    With `with_ranks`, the times of replicas that span several GPUs are computed too.
     """
     families = [make_family_for_layout(args) for args in models]
-    source = computed_from(pool.gpu_kind for pool in with_gpus(pools))
-    return costs_of(rehearse_work(models, families, pools, requests, with_ranks=with_ranks), source=source)
+    source = computed_from(pool.gpu_kind for pool in with_gpus(pools))  # a phrase that tells the user what the times are based on
+    work = rehearse_work(models, families, pools, requests, with_ranks=with_ranks)
+    return costs_of(work, source=source)
 
 
 def rehearse_work(

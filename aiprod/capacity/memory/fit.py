@@ -1,4 +1,4 @@
-"""Check whether each stage fits on a GPU, and name the options or larger GPUs that help if it does not (`aiprod fit`)."""
+"""Check whether each stage fits on a GPU, for `aiprod fit`. If a stage does not fit, name the options or GPUs that would help."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
@@ -22,16 +22,18 @@ from aiprod_components.stage_table import RESIDENT_FRACTIONS
 from aiprod_components.stages import stages_of
 
 SUGGESTED_RANKS = (2, 4, 8)  # the numbers of GPUs per replica that can be suggested
-# Options that save GPU memory. Each has its name, its value, and the stages that it affects.
-# SPLIT puts a denoiser's two transformers into two stages. OFFLOAD streams a network's blocks from RAM in every pass.
-# PRECOMPUTE offloads what a video needs only once: the text encoder, and the layers that read only noise levels.
+# Options that save GPU memory. The arguments are the option's name, its value, and the stages that it affects.
+# SPLIT serves a denoiser's two transformers as two stages.
 SPLIT = MemorySaving("split", "true", ("denoiser",))
+# OFFLOAD streams a network's blocks from RAM in every pass. The keys of RESIDENT_FRACTIONS are the stages that support it.
 OFFLOAD = MemorySaving("offload", GROUP_OFFLOAD, tuple(RESIDENT_FRACTIONS))
+# PRECOMPUTE offloads what a video needs only once: the text encoder, and the layers whose only input is the noise level.
 PRECOMPUTE = MemorySaving("offload", CONDITIONING_OFFLOAD, ("text_encoder", "denoiser"))
 
 
 def with_saving(family: Family, saving: MemorySaving) -> Family:
     """Return a copy of the family with this option set."""
+    # `saving.value` is the text that users see. The option `split` needs a real boolean instead.
     return replace(family, options=family.options.changed(**{saving.option: True if saving is SPLIT else saving.value}))
 
 
@@ -40,14 +42,14 @@ class StageFit:
     """Says what one stage needs, and whether it fits on the chosen GPU. All sizes are bytes."""
 
     stage: str
-    needs: StageNeeds  # as its rehearsal has counted them
-    peak: float  # of GPU memory
+    needs: StageNeeds  # the memory and work that the stage's rehearsal has counted
+    peak: float  # the peak of GPU memory
     main_memory: float  # the RAM that offloading takes
     fits: bool
     fitting_gpus: tuple[str, ...]  # names of the known GPUs that it fits on
-    ways_out: tuple[str, ...]  # the remedies, if it does not fit
-    loras: float  # cached on the GPU in addition to the peak, as far as they fit
-    streamed: float = 0.0  # what offloading copies to the GPU for one video
+    ways_out: tuple[str, ...]  # if the stage does not fit, what the user can change to make it fit
+    loras: float  # the LoRAs that are cached on the GPU in addition to the peak, as far as there is memory left
+    streamed: float = 0.0  # the weights that offloading copies to the GPU for one video
 
     def seconds(self, gpu: GPUKind) -> float:
         """Return how long the stage takes.

@@ -40,8 +40,9 @@ from aiprod_components.kernels.graphs import count_as_replay
 shapes.meta_nonzero_assume_all_nonzero = True  # assume that a boolean mask selects every element
 META = torch.device("meta")
 CPU = torch.device("cpu")
-# Operations that read a tensor's values, which meta tensors lack. The meter answers them with True or 1.
-# That is enough, because stages only ask whether values are finite, or whether any is above zero.
+# The operations in these two sets read a tensor's values, which a meta tensor lacks. So the meter makes up their result:
+# True for comparisons and boolean tensors, and otherwise 1. That is enough, because stages only ask whether values are
+# finite, or whether any is above zero.
 VALUE_READING_OPS = {"_local_scalar_dense", "item"}
 COMPARING_OPS = {"is_nonzero", "equal", "allclose"}
 aten = torch.ops.aten
@@ -59,23 +60,25 @@ class TensorSpec(NamedTuple):
 
 @dataclass(frozen=True)
 class CachedCounts:
-    """Holds the cached counts of one call, so that a repeat need not run."""
+    """Holds the counts of one call, so that a call with arguments of the same shapes need not run."""
 
-    peak_increase: int  # its peak bytes above those in use at its start
-    operations: Counter[Operation]  # how often it ran each kernel
-    left: Any  # its result, with each tensor replaced by its `TensorSpec`
+    peak_increase: int  # how many bytes the call's peak memory is above the memory in use at its start
+    operations: Counter[Operation]  # how often the call ran each kernel
+    left: Any  # what the call left behind: its result, with each tensor replaced by its `TensorSpec`
 
 
 class Meter(TorchDispatchMode):
     """Counts the memory and the kernels of all operations on the meta device. Use it as a context manager."""
 
-    large = 2**24  # copying a tensor with more elements than this to the CPU returns one broadcast zero, which takes no RAM
+    # A tensor with more elements than this is not really copied to the CPU. The copy is a single zero that is broadcast to the
+    # tensor's shape, so that it takes no RAM.
+    large = 2**24
 
     def __init__(self) -> None:
         super().__init__()
         self.operations: Counter[Operation] = Counter()
         self.peak = self._bytes_in_use = 0  # the most bytes in use so far, and the bytes in use now
-        self._counted: dict[Hashable, CachedCounts] = {}  # by function and the shapes of its arguments
+        self._counted: dict[Hashable, CachedCounts] = {}  # keyed by the function and the shapes of its arguments
         self._counted_storages = weakref.WeakSet[torch.UntypedStorage]()  # the storages whose bytes are counted already
         self._entered: list[tuple[Token[Any], Token[Any]]] = []  # to reset the context variables that `__enter__` sets
         self._graph_pool_bytes = 0  # bytes of the memory pool that CUDA graphs reserve

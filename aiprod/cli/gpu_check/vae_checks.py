@@ -29,10 +29,11 @@ Size = tuple[int, int, int]  # frames, height, width
 LARGE_SIZE: Size = (49, 480, 832)  # the video size that is used on a CUDA GPU
 CHANNELS = 16  # latent channels
 SPATIAL_COMPRESSION = 8  # the VAE's spatial compression: pixels per latent along each side
-# The tolerated relative error. The pixels of these frames vary by 20 to 30 levels of 255, so it means a PSNR of 50 dB or more.
+# The tolerated error, relative to the size of the output. The decoded pixels vary by 20 to 30 levels out of 255, so this
+# tolerance means a PSNR of 50 dB or more.
 TOLERANCE = 0.025
-# The tolerance for comparing with a tiled decode. With random weights, the receptive field exceeds the tiles' overlap,
-# which causes an error of about 0.1.
+# The tolerance for comparing a whole decode with a tiled one. The checks use random weights, with which a pixel depends on
+# latents beyond the tiles' overlap. That alone causes an error of about 0.1.
 TILING_TOLERANCE = 0.4
 
 
@@ -41,10 +42,11 @@ def _decode(family: Family, size: Size, device: torch.device) -> StageRun:
     frames, height, width = size
     shape = (1, CHANNELS, 1 + frames // family.grid.time, height // SPATIAL_COMPRESSION, width // SPATIAL_COMPRESSION)
     latents = torch.randn(shape, generator=torch.Generator().manual_seed(0))
-    clip: Any = TensorTree.of(([latents], {}))
+    clip: Any = TensorTree.of(([latents], {}))  # the form in which the stages of diffusers' models pass latents
     call = DecodeVideo((clip,), VideoShape(num_frames=frames, height=height, width=width, frame_rate=16.0))
     stage = make_stage(call.stage, family, device=device)
-    return lambda: torch.cat(list(stage.frames(call, NoProgress())), dim=1) - 127.5  # centres the pixel values on zero
+    # Subtracting mid-grey centres the pixels on zero, so that the error is relative to their variation.
+    return lambda: torch.cat(list(stage.frames(call, NoProgress())), dim=1) - 127.5
 
 
 def _encode(family: Family, size: Size, device: torch.device) -> StageRun:
@@ -53,12 +55,14 @@ def _encode(family: Family, size: Size, device: torch.device) -> StageRun:
     pixels = torch.randint(256, (height, width, 3), dtype=torch.uint8, generator=torch.Generator().manual_seed(0))
     image = {"picture": InputImage(encode_still(pixels, format="png"))}
     fields = {"prompt": "a ball", "image": image, "num_frames": frames, "height": height, "width": width}
-    prompt, encoding, *_ = parse_request(fields, family=family).plan(family).steps
-    embeds = make_stage(prompt.call.stage, family, device=CPU).run(prompt.call, NoProgress())
-    stage = make_stage(encoding.call.stage, family, device=device)
+    # The plan's first step encodes the prompt, and its second step encodes the image. Only the second is checked.
+    prompt_step, image_step, *_ = parse_request(fields, family=family).plan(family).steps
+    embeds = make_stage(prompt_step.call.stage, family, device=CPU).run(prompt_step.call, NoProgress())
+    stage = make_stage(image_step.call.stage, family, device=device)
 
     def encode() -> Tensor:
-        _, (latents,) = stage.run(fill(encoding.call, {prompt.name: embeds}), NoProgress()).open(CPU)
+        call = fill(image_step.call, {prompt_step.name: embeds})
+        _, (latents,) = stage.run(call, NoProgress()).open(CPU)
         return latents
 
     return encode

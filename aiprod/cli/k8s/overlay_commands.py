@@ -1,4 +1,7 @@
-"""Implement `aiprod k8s init` and `aiprod k8s render`, which write a kustomize overlay and need no cluster."""
+"""Implement `aiprod k8s init` and `aiprod k8s render`, which write a kustomize overlay and need no cluster.
+
+An overlay is a folder of Kubernetes manifests that adapts AIPROD's base manifests to the user's models and cluster.
+"""
 
 import re
 import shlex
@@ -26,11 +29,9 @@ ENV_HELP = "A variable for all pods, such as AWS_REGION=eu-central-1. Can be rep
 def init(
     models: Annotated[list[str], typer.Argument(metavar="MODEL", help=MODEL_HELP, show_default=False)],
     gpus: Annotated[str | None, typer.Option(metavar="CARD:COUNT", help=GPUS_HELP)] = None,
-    pools: Annotated[Path | None, typer.Option(help="A pools.yaml, in place of --gpus.")] = None,
-    output: Annotated[Path, typer.Option("--output", "-o", help="The folder to write.")] = Path(
-        "overlay",
-    ),
-    image: Annotated[str | None, typer.Option(help="AIPROD's GPU image in your registry.")] = None,
+    pools: Annotated[Path | None, typer.Option(help="A pools.yaml with the cluster's pools of nodes, in place of --gpus.")] = None,
+    output: Annotated[Path, typer.Option("--output", "-o", help="The folder to write.")] = Path("overlay"),
+    image: Annotated[str | None, typer.Option(help="AIPROD's container image for GPUs, in your registry.")] = None,
     database: Annotated[
         str | None,
         typer.Option(metavar="URL", help="Your PostgreSQL, without its password."),
@@ -45,12 +46,12 @@ def init(
     ] = None,
     trial_stores: Annotated[
         bool,
-        typer.Option("--trial-stores", help="Run these three in the namespace, for trying out."),
+        typer.Option("--trial-stores", help="Run PostgreSQL, Redis and a bucket in the namespace, for trying AIPROD out."),
     ] = False,
     env: Annotated[list[str] | None, typer.Option(metavar="NAME=VALUE", help=ENV_HELP)] = None,
     storage_class: Annotated[
         str | None,
-        typer.Option(help="The class of the cache volume, which must offer ReadWriteMany."),
+        typer.Option(help="The storage class of the cache volume. It must offer ReadWriteMany."),
     ] = None,
     one_node: Annotated[
         bool,

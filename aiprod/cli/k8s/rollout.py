@@ -12,10 +12,13 @@ from aiprod.kubernetes.cluster.service import Service, find_service, read_servic
 from aiprod.kubernetes.cluster.verdict import Verdict, judge
 
 POLL_SECONDS = 2.0  # the interval at which KubeRay itself reconciles
-# An outcome counts only when this many polls in a row have seen it. KubeRay reads the applications' states before it sends
-# the new Serve config, so its first status after a change still describes the old config, and nothing in the status says so.
+# An outcome ("serves" or "fails") counts only when this many polls in a row have seen it. The reason is that KubeRay reads the
+# applications' states before it sends the new Serve config. So its first status after a change still describes the old config,
+# and cannot be told from a current status.
 POLLS_TO_CONFIRM = 6
-POLLS_TO_REPORT = 15  # polls that a problem must last to be printed; a normal start has transient ones, such as an unbound volume claim
+# A problem is printed only after it has lasted this many polls. A normal start has short-lived problems too, such as a volume
+# claim that is not bound yet.
+POLLS_TO_REPORT = 15
 
 
 class Rollout:
@@ -41,10 +44,10 @@ class Rollout:
         """
         deadline = monotonic() + seconds
         last_outcome = None
-        equal_polls = 0
+        equal_polls = 0  # how many polls in a row have seen `last_outcome`
         while True:
-            service, verdict = self._poll(applied)
-            # Give up at the deadline. But an unchanged "serves" or "fails" gets up to POLLS_TO_CONFIRM more polls to be confirmed.
+            service, verdict = self._poll(applied)  # the verdict's outcome is "serves", "fails" or "waits"
+            # Give up at the deadline, unless a "serves" or "fails" is being confirmed. That takes at most POLLS_TO_CONFIRM more polls.
             has_changed = last_outcome not in (None, verdict.outcome)
             if monotonic() >= deadline and (verdict.outcome == "waits" or has_changed):
                 state = "; ".join([verdict.reason, *verdict.problems])

@@ -1,4 +1,4 @@
-"""Caption clips through a server with OpenAI's chat API, such as vLLM or Ollama."""
+"""Write captions for training clips with a vision-language model, on a server with OpenAI's chat API such as vLLM or Ollama."""
 
 import base64
 import io
@@ -18,7 +18,7 @@ TIMEOUT_SECONDS = 300.0  # the timeout for one clip
 class ServerCaptioner:
     """Captions clips by calling `model` on the server at `url`. The URL ends in /v1."""
 
-    at_once = 4  # concurrent requests
+    at_once = 4  # how many requests the caller may send concurrently
 
     def __init__(self, url: str, *, model: str) -> None:
         key = os.environ.get(KEY_VARIABLE)
@@ -37,7 +37,8 @@ class ServerCaptioner:
             caption = choice["message"]["content"]
             if choice.get("finish_reason") in ("length", "content_filter"):  # the text may be unfinished reasoning, or half a sentence
                 raise UnavailableError(f"the answer was cut off ({choice['finish_reason']}); allow the model more tokens, or name another")
-            return caption if isinstance(caption, str) else ""  # null after a refusal, or when thinking took all tokens
+            # The content is null if the model has refused, or if its reasoning has used up all tokens.
+            return caption if isinstance(caption, str) else ""
         except httpx2.HTTPStatusError as error:
             raise UnavailableError(f"{self._url} answered {error.response.status_code}: {error.response.text[:200]}") from error
         except (httpx2.HTTPError, ValueError, LookupError, TypeError) as error:

@@ -1,12 +1,14 @@
-"""Generate the files of an overlay that are derived from serve_config.yaml, pools.yaml and worker.yaml.
+"""Generate the derived files of an overlay: the kustomize folder that adapts AIPROD's base manifests to a user's cluster.
 
-    rayservice.yaml  the worker groups and the Serve config, as a patch of the base
-    disruption.yaml  the disruption budgets
+The user edits serve_config.yaml, pools.yaml and worker.yaml. These files are generated:
+
+    rayservice.yaml  the worker groups and the Serve config, as a patch of the base's RayService
+    disruption.yaml  the PodDisruptionBudgets
     weights.yaml     the volume claim for downloaded weights, and the Job that downloads them
     shipped/         a copy of this release's base and components, for an overlay outside a clone of the repository
 
-kustomize can only replace the lists of a custom resource as a whole, so without this each pool
-would need its own copy of the worker's pod.
+kustomize alone is not enough, because it can replace a list in a custom resource only as a whole. The user would have to write
+a copy of the worker's pod for each pool.
 """
 
 import hashlib
@@ -38,22 +40,25 @@ KUSTOMIZATION = "kustomization.yaml"
 SERVICE = "rayservice.yaml"
 BUDGETS = "disruption.yaml"
 WEIGHTS = "weights.yaml"
-# The first line of each generated file, and a pattern that also matches the first line of earlier releases.
+# Each generated file begins with GENERATED_HEADER. ANY_GENERATED_HEADER also matches the header that earlier releases wrote.
 GENERATED_HEADER = "# Written by `aiprod k8s render`. Change serve_config.yaml or pools.yaml, or add a patch.\n"
 ANY_GENERATED_HEADER = re.compile(r"^# Written by `(aiprod k8s render|python -m k8s\.render)`", re.MULTILINE)
-CHECKSUM = "# Checksum: "  # begins the second line; the checksum reveals edits by hand
+CHECKSUM = "# Checksum: "  # begins the second line of a generated file; the checksum reveals edits by hand
 POOL_NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")  # a DNS label
 # Matches the strings that must be quoted in YAML. Kubernetes parses more strings as numbers, dates or booleans than PyYAML does,
 # such as 12e4567, 0X1f, 0o17, 1_0e3, 2027-1-2 and y. To be safe, this matches any string that consists only of such characters.
 NEEDS_QUOTES = re.compile(r"[-+.\d][-+.,:_ \da-fotxz]*|[-+]?\.(inf|nan)|[yn]", re.IGNORECASE)
-# The head's annotation with a hash of the Serve config, without the IN_PLACE_OPTIONS options. A changed hash starts a new cluster.
+# The name of an annotation on the head's pod template. It holds a hash of the Serve config without IN_PLACE_OPTIONS (below).
+# So changing any other option changes the template, and KubeRay starts a new cluster.
 CONFIG_DIGEST = "aiprod-config"
 # Options of a deployment that Serve changes without replacing its replicas.
 IN_PLACE_OPTIONS = (
     *("num_replicas", "autoscaling_config", "user_config", "max_ongoing_requests", "max_queued_requests"),
     *("graceful_shutdown_timeout_s", "graceful_shutdown_wait_loop_s", "health_check_period_s", "health_check_timeout_s"),
 )
-JOB_TTL_SECONDS = 3600  # a finished download Job stays this long, for its log; a later apply reruns it for missing files
+# The Job that downloads the weights is kept this long after it ends, so that its log can be read.
+# Once it is gone, the next apply runs it again, and it downloads any missing files.
+JOB_TTL_SECONDS = 3600
 
 
 def render(overlay: Path, *, warn: Callable[[str], None], force: bool = False) -> list[str]:

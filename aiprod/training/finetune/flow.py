@@ -1,11 +1,13 @@
 """Compute the fine-tuning loss: rectified flow on cached latents, with more noise for clips that have more tokens.
 
-For prior preservation, some clips get a "preserved" prompt, which lacks the trigger word. Their target is the
-network's own output without the LoRA. So the LoRA learns the new subject only for the trigger. The empty prompt is
-preserved too, so classifier-free guidance strengthens the new subject.
+Prior preservation keeps a LoRA from changing what other prompts produce. Some clips get a "preserved" prompt, which lacks
+the trigger word. For those clips, the target is the network's own output without the LoRA. So the LoRA learns to show the new
+subject only when the prompt has the trigger word.
+The empty prompt is preserved too. Classifier-free guidance pushes away from the empty prompt, and so toward the new subject.
 
-A clip's audio gets the noise level of its video, and the audio's mean error is added to the video's. A step depends
-only on the recipe, the clips and the step's number.
+A clip's audio gets the same noise level as its video, and the audio's mean error is added to the video's.
+
+Training is reproducible: a step's random choices depend only on the recipe (the run's settings), the clips and the step's number.
 """
 
 import random
@@ -35,8 +37,8 @@ from aiprod_components.families.base import Family
 from aiprod_components.families.training import ALL_NOISE_LEVELS, TrainedNetwork
 
 EMPTY_PROMPT = ""  # the prompt for caption dropout; guidance uses the encoded empty prompt as its unconditional input
-# Probability that a preserved prompt is the clip's own caption without the trigger. Otherwise it is drawn from that
-# caption and the recipe's list of everyday prompts.
+# The probability that a preserved prompt is the clip's own caption without the trigger word. Otherwise the prompt is drawn
+# from a list, which has the recipe's everyday prompts and that caption too.
 OWN_CAPTION_PROBABILITY = 0.3
 
 
@@ -53,13 +55,14 @@ class ClipErrors:
 
     clips: tuple[str, ...]  # names of all clips of the batch, on all ranks
     rows: tuple[int, ...]  # indices of the clips that this rank computes
-    each: Float[Tensor, "R"]  # the error of each of `rows`
+    each: Float[Tensor, "R"]  # the error of each clip in `rows`
     preserved: tuple[int, ...] = ()  # indices of the clips whose prompt is preserved
 
     def loss(self, all_errors: Float[Tensor, "B"], stress: Stress) -> Float[Tensor, ""]:
         """Return this rank's contribution to the batch's weighted mean error.
 
-        `all_errors` has the errors of all ranks' clips. With `stress.hard_clips`, clips with a larger error weigh more.
+        `all_errors` has the errors of all ranks' clips. `stress` has the recipe's settings for weighting the loss.
+        If `stress.hard_clips` is above 0, clips with a larger error weigh more.
         """
         weights = all_errors.clamp(min=1e-12) ** stress.hard_clips
         weights[list(self.preserved)] = weights.mean()  # preserved clips always have small errors, so they get the mean weight

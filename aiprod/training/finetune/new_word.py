@@ -1,6 +1,7 @@
 """Find the direction in prompt embedding space that sets a new trigger word's tokens apart from all others.
 
-A LoRA whose down-projection is this direction changes what the word means, and leaves prompts without it nearly as they are.
+Fine-tuning can use this direction as the fixed down-projection of a LoRA on the layer that reads the prompt. Other tokens
+project onto it only weakly. So the LoRA changes what the word means, and leaves prompts without the word nearly as they are.
 """
 
 from collections.abc import Iterable
@@ -11,24 +12,28 @@ from torch import Tensor
 
 from aiprod_components.tensors import PromptEmbeds
 
-RIDGE = 1e-3  # regularization that is added to the known tokens' second-moment matrix, relative to its mean diagonal
+# Ridge regularization for the second-moment matrix in `word_direction`, as a fraction of the matrix's mean diagonal value.
+RIDGE = 1e-3
 WORD_TOKEN_FRACTION = 1 / 12  # assumed fraction of a prompt's tokens that belong to the word
-WORD_PROJECTION = 100.0  # the direction is scaled so that the word's tokens project onto it with this RMS; more learns the word faster
+# The direction is scaled so that the projections of the word's tokens have this RMS. With a higher value, the word is learnt faster.
+WORD_PROJECTION = 100.0
 
 
 def word_direction(with_word: Iterable[PromptEmbeds], known: Iterable[PromptEmbeds]) -> Float[Tensor, "1 E"]:
     """Return the direction along which the tokens of `with_word` are largest, relative to the tokens of the `known` prompts.
 
-    This is the top generalized eigenvector of the two sets' second-moment matrices.
+    `with_word` are the prompts that contain the trigger word, and `known` are prompts without it.
+    The direction is the top generalized eigenvector of the two sets' second-moment matrices.
     """
     word_tokens = _tokens(with_word)
     known_tokens = _tokens(known)
     known_moments = known_tokens.T @ known_tokens / len(known_tokens)
-    penalty = RIDGE * known_moments.diagonal().mean() * torch.eye(len(known_moments)).double()
-    whitening = torch.linalg.inv(torch.linalg.cholesky(known_moments + penalty))
+    ridge = RIDGE * known_moments.diagonal().mean() * torch.eye(len(known_moments)).double()
+    # After whitening, the known tokens are equally large in all directions. An ordinary eigenvector then solves the problem.
+    whitening = torch.linalg.inv(torch.linalg.cholesky(known_moments + ridge))
     _, vectors = torch.linalg.eigh(whitening @ (word_tokens.T @ word_tokens / len(word_tokens)) @ whitening.T)
-    direction = vectors[:, -1:].T @ whitening
-    # The tokens with the largest projections are taken to be the word's.
+    direction = vectors[:, -1:].T @ whitening  # `eigh` puts the eigenvector with the largest eigenvalue last
+    # `word_tokens` has every token of `with_word`. The tokens with the largest projections are taken to be the word itself.
     count = max(round(WORD_TOKEN_FRACTION * len(word_tokens)), 1)
     word_projections = (word_tokens @ direction.T).abs().flatten().topk(count).values
     return (WORD_PROJECTION * direction / word_projections.square().mean().sqrt()).float()

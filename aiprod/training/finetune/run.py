@@ -46,7 +46,8 @@ from aiprod_components.families.training import Expert, Placement, TrainedNetwor
 from aiprod_components.files.user_files import replacing, write_file
 
 LOCK_FILE = ".lock"
-EXPORTED_MARKER = ".exported"  # marker file: the fully fine-tuned weights in the folder are those of its checkpoint
+# After full fine-tuning, this empty file says that the weights in the run's folder were exported from the latest checkpoint.
+EXPORTED_MARKER = ".exported"
 OUT_OF_MEMORY_HINT = "lower size.width and size.height"  # the advice in out-of-memory errors
 
 
@@ -72,10 +73,10 @@ def claim_run(folder: Path) -> Iterator[None]:
 def train_run(run: Run, *, watcher: Watcher) -> Path:
     """Train from the last checkpoint to the last step, and return the LoRA's file, or the folder of fully fine-tuned weights.
 
-    For a model with two denoisers, the second LoRA is returned. In a distributed run all ranks call this, and rank 0
-    writes the files.
+    `watcher` shows the messages and the progress. A model with two denoisers gets two LoRAs, and the second one's file is returned.
+    In a distributed run, all ranks call this function, and rank 0 writes the files.
     """
-    as_training(run).train_alone(watcher)
+    as_training(run).train_alone(watcher)  # "alone": in this process, without starting Ray workers
     return result_path(run)
 
 

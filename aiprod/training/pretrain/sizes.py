@@ -1,6 +1,7 @@
-"""Define the three sizes of a new model: their networks, their videos, and the steps of each part (network or training phase).
+"""Define the three sizes in which a new model can be trained: `tiny`, `small` and `specified`.
 
-The sizes are `tiny`, `small`, and `specified`, which is the full size in AIPROD v2's specification.
+`specified` is the full size in AIPROD v2's specification. A size sets the networks' dimensions, the videos' shape, and the
+training steps of each part. A "part" is trained on its own: a network such as the VAE, or one phase of the denoiser's training.
 """
 
 from collections.abc import Mapping
@@ -35,9 +36,10 @@ class Crop:
 
 @dataclass(frozen=True)
 class Size:
-    """Describes a size of model, with its training defaults. A recipe's `design` changes the networks further.
+    """Describes a size of model, with its training defaults.
 
-    A span is a piece of a clip that is one training example.
+    A run's recipe (its settings) can change the networks further, in its field `design`.
+    A "span" is a piece of a clip that serves as one training example.
     """
 
     model: ModelFile  # the model's defaults for serving
@@ -54,13 +56,15 @@ class Size:
     upsampler_crop: Crop
     sigmas: NoiseLevels  # the denoiser's noise levels in training
     drafts: Drafts  # the refiner's inputs in training
-    rank: int  # of all LoRAs
-    trajectories: int  # max number that the teacher samples for distillation
-    full_fraction: float  # fraction of a phase's batches at full resolution, where `ti2vid_one_stage` runs the denoiser
-    # Max spans that are encoded at full resolution, and for each control, since those latents are costly to store or to compute.
-    full_spans: int
-    control_spans: int
-    camera_spans: int  # max spans for a camera LoRA; from only a few it would learn their content instead of the move
+    rank: int  # the rank of all LoRAs
+    trajectories: int  # max number of sampling trajectories that the teacher model generates for distillation
+    # The denoiser trains mostly at half resolution. This fraction of its batches is at full resolution, since the pipeline
+    # `ti2vid_one_stage` runs the denoiser at that resolution.
+    full_fraction: float
+    # Latents at full resolution and latents of control videos are costly to store or to compute, so their number is limited.
+    full_spans: int  # max spans that are encoded at full resolution
+    control_spans: int  # max spans that are encoded for each control LoRA
+    camera_spans: int  # max spans for a camera LoRA; with only a few spans, it would learn their content instead of the camera's move
     # The noise levels of stage 2 for a new run. They override the levels in `model` and `drafts`.
     refinement_sigmas: tuple[float, ...] = (0.4, 0.3, 0.21, 0.13, 0.06, 0.0)
 

@@ -1,4 +1,7 @@
-"""Batch the guidance passes of several requests, run AIPROD v2's networks on them, and return each row's velocities."""
+"""Run AIPROD v2's video and audio networks on a batch, and return the predicted velocities.
+
+Each "row" of the batch is one guidance pass of one request, such as its pass with the negative prompt.
+"""
 
 import math
 from collections.abc import Callable, Sequence
@@ -30,7 +33,8 @@ from aiprod_components.values import LatentGrid, VideoShape
 # The networks are conditioned on the video's size. Audio without a video is given this height and width, in pixels.
 AUDIO_ONLY_SIDE = 64.0
 
-# Takes row numbers, and returns a context in which a batch of just those rows is computed with each row's LoRAs.
+# Takes the indices of some rows, and returns a context manager. Inside it, the network computes a batch of just those rows,
+# and applies each row's own LoRAs.
 LoraContext = Callable[[Sequence[int]], AbstractContextManager[None]]
 
 
@@ -45,11 +49,12 @@ class Row(NamedTuple):
     skipped_blocks: tuple[int, ...] = ()  # attention blocks whose self-attention is skipped
     has_cross_attention: bool = True  # whether video and audio attend to each other
     loras: tuple[LoraUse, ...] = ()
-    # The cached result of this guidance pass in an earlier step. With the option `cache`, the block cache decides
-    # whether to reuse it. Without the option, it is set only if this pass is to be skipped.
+    # The residuals: what the blocks added to the tokens when this guidance pass was last computed. Reusing them skips the blocks.
+    # With the option `cache`, `stages/block_cache.py` decides whether to reuse them.
+    # Without that option, the field is set only if this pass is to be skipped.
     computed: BlockResiduals | None = None
     group: int = 1  # how many consecutive video tokens share a noise level
-    remembers: bool = False  # whether to cache this pass, because the next step skips it
+    remembers: bool = False  # whether to store this pass's residuals, because the next sampler step skips the pass and reuses them
 
 
 class FlowNetwork:
@@ -63,7 +68,7 @@ class FlowNetwork:
 
     def predict(self, rows: Sequence[Row], *, video: VideoShape) -> list[RowPrediction]:
         """Predict all rows in one batch. Either all rows have video or none has, and likewise for audio."""
-        images = self._image_tokens(rows, video=video)
+        images = self._image_tokens(rows, video=video)  # the video's tokens, or None for audio alone
         audio = self._audio_tokens(rows)
         context = self._context(rows, video=video)
         block_mask = self._block_mask(rows)

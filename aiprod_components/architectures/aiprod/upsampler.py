@@ -11,7 +11,8 @@ from aiprod_components.stages.base import Progress
 from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.tensors import Latents
 
-DEFAULT_UPSAMPLER = "upsampler"  # the network that doubles height and width; it is loaded at start, the others at first use
+# The network that doubles height and width. It is loaded when the stage starts; other upsamplers are loaded at first use.
+DEFAULT_UPSAMPLER = "upsampler"
 
 
 class Upsampler:
@@ -21,16 +22,17 @@ class Upsampler:
         self._family = family
         self._device = device
         self._networks: dict[str, nn.Module] = {}
-        self._network(DEFAULT_UPSAMPLER)
+        self._network(DEFAULT_UPSAMPLER)  # load it now
 
     @torch.inference_mode()
     def run(self, call: Upsample, progress: Progress) -> Latents:
         latents = cast(Latents, call.latents)
         video = self._network(call.network)(latents.video.to(self._device)).cpu()
-        progress.advance(1, 1)
+        progress.advance(1, 1)  # the whole call is a single step, which is now done
         return Latents(video, latents.audio)
 
     def _network(self, name: str) -> nn.Module:
+        """Return the network of this name, and load it if necessary. Models in one process share identical networks."""
         if name not in self._networks:
             self._networks[name] = load_shared(self._family, "upsampler", name, device=self._device)
         return self._networks[name]

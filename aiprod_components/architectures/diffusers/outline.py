@@ -16,9 +16,10 @@ from aiprod_components.lora.files import Lora
 
 
 class OutlinedDiffusers(OutlinedLoras, DiffusersFamily):
-    """A family whose networks and LoRAs are outlines: they have the real shapes, but no data."""
+    """A family whose networks and LoRAs are "outlines": their tensors are on the meta device, with real shapes but no data."""
 
     def load(self, name: str, *, used_submodule: str | None = None, conversion: Conversion | None = None) -> nn.Module:
+        """Return the outline of the network `name`. If its weights are quantized, the outline counts the quantized size."""
         network = as_quantized(self.outline(name), self.quantized_bytes(name))
         if type(network).__name__ == "MochiTransformer3DModel":
             _run_on_the_host(network.get_submodule("rope"))  # it uses autocast, which the meta device does not support
@@ -28,7 +29,7 @@ class OutlinedDiffusers(OutlinedLoras, DiffusersFamily):
         return self._lora_reader.outline(file)
 
     def tensors(self, name: str, keys: Collection[str]) -> dict[str, Tensor]:
-        """Return ones in place of the stored tensors `keys` of the part `name`."""
+        """Return tensors filled with 1, in place of the stored tensors. `name` is a part of the model, and `keys` are tensor names."""
         shapes = self.shapes(name) if keys else {}
         return {key: torch.ones(shapes[key]) for key in keys}
 

@@ -1,4 +1,8 @@
-"""Add to diffusers' Wan transformer the extra layers that sparse-attention checkpoints have and its own class lacks."""
+"""Add the layers of sparse attention to diffusers' Wan transformer.
+
+A checkpoint that was trained for sparse attention (VSA or SLA) has one extra linear layer in each block. Diffusers' class
+lacks these layers, so they must be added before the checkpoint is loaded.
+"""
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
@@ -21,7 +25,7 @@ class UnquantizedLinear(nn.Linear):
 class SparseLayers:
     """Adds to a transformer the sparse-attention layers that its checkpoint has. `source` names the checkpoint in errors.
 
-    Unless the layers are `required`, a checkpoint without them is taken to be trained with dense attention.
+    If the checkpoint lacks the layers, `required` makes that an error. Otherwise the transformer uses dense attention.
     """
 
     sparse: SparseConfig
@@ -29,15 +33,18 @@ class SparseLayers:
     required: bool
 
     def outline(self, network: nn.Module, keys: Collection[str] | None) -> None:
-        """Add the layers, without weights, if the checkpoint's tensor names `keys` include them or are unknown (None).
+        """Add the layers without their weights, for a network that is built on the meta device. Raises CheckpointError.
 
-        Raises CheckpointError.
+        `keys` are the checkpoint's tensor names, or None if they are unknown. Nothing is added if `keys` lack the layers.
         """
         if self.sparse.sparsity and (keys is None or self._are_among(keys)):
             self._add_to(network)
 
     def fit(self, network: nn.Module, stored: Mapping[str, T]) -> dict[str, T]:
-        """Add the layers that the checkpoint has, and return its tensors under the network's names. Raises CheckpointError."""
+        """Prepare the network for loading `stored`, the checkpoint's tensors, by adding the layers that the checkpoint has.
+
+        Return the tensors to load, under the network's names. Raises CheckpointError.
+        """
         tensors = self.sparse.select(stored)
         added = self._add_to(network) if self._are_among(tensors) else {}
         for key, shape in added.items():

@@ -1,7 +1,7 @@
 """Compute the attention of selected layers with FlashAttention 4, from the package `flash-attn-4`.
 
-Diffusers offers it only as code downloaded from the hub, and PyTorch can enable it only for a whole process. So these
-layers keep PyTorch's backend, and their calls of `scaled_dot_product_attention` are intercepted while they run.
+The usual ways to enable it do not fit: diffusers offers it only as code downloaded from the hub, and PyTorch can enable it
+only for a whole process. So the selected layers still call `scaled_dot_product_attention`, and this module intercepts those calls.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -13,7 +13,7 @@ import torch.nn.functional as F
 from torch import Tensor, nn
 from torch.overrides import TorchFunctionMode
 
-MODULE = "flash_attn.cute"
+MODULE = "flash_attn.cute"  # the module that the package installs
 
 
 def use_flash4(layer: nn.Module) -> None:
@@ -30,7 +30,7 @@ def use_flash4(layer: nn.Module) -> None:
 # `torch.compile` must not trace this call: FlashAttention 4 compiles its kernels itself.
 @torch.compiler.disable()  # pyright: ignore[reportUntypedFunctionDecorator]
 def attend_flash4(q: Tensor, k: Tensor, v: Tensor, *, scale: float | None = None) -> Tensor:
-    """Compute attention over B x tokens x heads x width. Raises ImportError where the package is missing."""
+    """Compute attention for tensors of the shape (batch, tokens, heads, width). Raises ImportError if the package is missing."""
     output = import_module(MODULE).flash_attn_func(q, k, v, softmax_scale=scale)
     return output[0] if isinstance(output, tuple) else output
 
@@ -51,5 +51,6 @@ def _attend(
     """Replace one call of PyTorch's attention. Calls with a mask, dropout, causality or gradients are left to PyTorch."""
     if attn_mask is not None or dropout_p or is_causal or torch.is_grad_enabled():
         return F.scaled_dot_product_attention(query, key, value, attn_mask, dropout_p, is_causal, **more)
+    # PyTorch has the heads before the tokens, and FlashAttention has the tokens first.
     q, k, v = (each.transpose(1, 2).contiguous() for each in (query, key, value))
     return attend_flash4(q, k, v, scale=more.get("scale")).transpose(1, 2)

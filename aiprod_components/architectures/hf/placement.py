@@ -1,7 +1,10 @@
 """Move a loaded network to its device, applying the options `precision` (FP8) and `offload`.
 
-With `precision: float8`, weights are only stored in FP8. With `float8_products`, the matmuls of the transformer's
-blocks run in FP8 too. A layer that is exempt from quantization is said to stay "wide".
+With `precision: float8`, weights are stored in FP8, but are converted back for each matmul. With `float8_products`, the matmuls
+of the transformer's blocks run in FP8 too. A layer that is exempt from quantization keeps its dtype, and is called "wide".
+
+With `offload: group`, weights stay in RAM and are copied to the GPU as they are needed. `offload: conditioning` offloads only
+what a video needs once, such as the text encoder.
 """
 
 import re
@@ -21,8 +24,8 @@ from aiprod_components.kernels.quantized import QuantizedLinear
 def check_device(options: ComputeOptions, device: torch.device) -> None:
     """Raise UnsupportedOptionError for options that the device does not support.
 
-    `float8` needs no GPU with FP8 support, since weights are dequantized before use. On a CPU, `float8_products`
-    dequantizes too.
+    `float8` works on GPUs without FP8 matmuls, since weights are dequantized before use. `float8_products` works on a CPU
+    for the same reason, but a CUDA GPU must have FP8 matmuls.
     """
     if options.offload in (GROUP_OFFLOAD, CONDITIONING_OFFLOAD) and device.type != "cuda":
         raise UnsupportedOptionError(
@@ -44,14 +47,17 @@ def place_transformer(transformer: Any, options: ComputeOptions, *, device: torc
     # Quantize first: the transformer may not fit into GPU memory in its original precision.
     quantize_layers(transformer, options.precision)
     if options.offload == GROUP_OFFLOAD:
-        offload_blocks(transformer, device, in_stream=True)
+        offload_blocks(transformer, device, in_stream=True)  # a CUDA stream copies the next block while the current one computes
     else:
         transformer.to(device)
     return transformer
 
 
 def _cast_float64_buffers(transformer: nn.Module) -> None:
-    """Cast FP64 buffers to FP32, since Apple's GPU has no FP64. CogVideoX 2B stores its positions so, and casts them before use."""
+    """Cast FP64 buffers to FP32, since Apple's GPU has no FP64.
+
+    For example, CogVideoX 2B stores its position embeddings in FP64. It casts them before use anyway.
+    """
     for path, buffer in list(transformer.named_buffers()):
         if buffer.dtype == torch.float64:
             owner, _, name = path.rpartition(".")

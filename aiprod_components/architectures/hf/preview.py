@@ -1,8 +1,8 @@
-"""Make cheap previews of a sampler step, with a linear map from latents to RGB that is fitted to the model's own VAE.
+"""Make cheap previews of a sampler step, with a linear map from latents to RGB instead of the VAE's decoder.
 
-To fit it, the VAE encodes a few images of coloured noise with the spectrum of photographs, and a least-squares fit
-predicts their colours from their latents. If the fit explains too little of the colours' variance, the model has no
-previews.
+The map is fitted to the model's own VAE. The VAE encodes a few images of coloured noise, whose spatial frequencies are like
+those of photographs. A least-squares fit then predicts the images' colours from their latents.
+If the fit explains too little of the colours' variance, the model has no previews.
 """
 
 import json
@@ -30,7 +30,7 @@ from aiprod_components.start_cache import start_cache
 NOISE_IMAGES = 8
 NOISE_IMAGE_SIDE = 128
 HELD_OUT_IMAGES = 2  # images held out to validate the fit
-MIN_EXPLAINED_VARIANCE = 0.5  # the fraction of their colour variance that the fit must explain
+MIN_EXPLAINED_VARIANCE = 0.5  # the fit must explain this fraction of the colour variance in the held-out images
 MAX_FRAMES = 9  # frames in one preview
 MAX_MAP_BYTES = 1 << 15  # size limit of a map, stored as JSON
 
@@ -54,8 +54,9 @@ class ColourMap:
 
 
 def load_colour_map(family: FolderFamily, fit: Callable[[Any], ColourMap | None]) -> ColourMap | None:
-    """Return the colour map from the on-disk start cache, or else load the family's VAE and `fit` a map.
+    """Return the family's colour map from the start cache, an on-disk cache that speeds up later starts.
 
+    If the map is not cached, load the family's VAE, and call `fit` with it.
     Return None, which means no previews, if the VAE's weights are not on this node.
     """
     if isinstance(family, OutlinedLoras):  # a rehearsal, which has no weights
@@ -63,8 +64,10 @@ def load_colour_map(family: FolderFamily, fit: Callable[[Any], ColourMap | None]
 
     @cache
     def describe() -> bytes:
+        """Fit the map, and return its weights as JSON."""
         colours = fit(family.load("vae"))
-        # `origin_of` hashes the VAE's source. The map must not be cached under the key of other weights.
+        # The cache key is made from `origin` (set below), a hash of the VAE's weights. If the weights have changed meanwhile,
+        # the map must not be cached under that key.
         if family.origin_of("vae") != origin:
             raise FileChangingError(f"the VAE of {family.name} changed while it was read")
         return_freed_memory()

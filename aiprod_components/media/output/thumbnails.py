@@ -1,6 +1,8 @@
 """Make thumbnails and sprite sheets of finished videos and stills.
 
-Never use this module for uploads, which must be decoded in the sandbox (`footage.py`).
+A sprite sheet is one image with a grid of small frames from all over the video.
+
+Never use this module for uploads. An upload may attack the decoder, so it must be decoded in the sandbox (`media/sandbox/`).
 """
 
 import io
@@ -14,19 +16,19 @@ from PIL import Image
 
 from aiprod_components.media.readers.colours import as_rgb
 
-THUMBNAIL_WIDTH = 640
+THUMBNAIL_WIDTH = 640  # max width of a thumbnail, in pixels
 FRAMES_ACROSS = 5  # max columns and rows of a sprite sheet
 FRAME_WIDTH = 160  # max width of one frame on the sheet, in pixels
 SHEET_SIDE = 2048  # max height of the sheet, in pixels
-QUALITY = 80  # of WebP and JPEG, from 0 to 100
+QUALITY = 80  # the encoding quality of WebP and JPEG, from 0 to 100
 
 
 class Thumbnails:
-    """Builds the thumbnail and sprite sheet of a video of `count` frames as they stream past, without storing the frames."""
+    """Builds a video's thumbnail and sprite sheet as its frames stream past, without storing them. The video has `count` frames."""
 
     def __init__(self, count: int) -> None:
         self.frame_indices = _evenly_spaced(count)  # indices of the frames that the sheet shows
-        self._seen = 0
+        self._seen = 0  # how many frames `add_frames` has received
         self._thumbnail = b""
         self._sheet: Image.Image | None = None
 
@@ -38,8 +40,9 @@ class Thumbnails:
         self._seen += len(frames)
 
     def add(self, index: int, frame: Image.Image) -> None:
-        """Put `frame`, which is the video's frame number `frame_indices[index]`, on the sheet. The first one also becomes
-        the thumbnail.
+        """Put `frame` into cell `index` of the sheet. It must be the video's frame number `frame_indices[index]`.
+
+        The first frame that is added also becomes the thumbnail.
         """
         columns = ceil(sqrt(len(self.frame_indices)))
         rows = ceil(len(self.frame_indices) / columns)
@@ -50,7 +53,7 @@ class Thumbnails:
         self._sheet.paste(small, (index % columns * small.width, index // columns * small.height))
 
     def files(self) -> tuple[bytes, bytes]:
-        """Return the first frame as WebP, at most 640 pixels wide, and up to 25 evenly spaced frames, row by row, as one JPEG."""
+        """Return the thumbnail as WebP, and the sprite sheet as JPEG. The sheet has up to 25 evenly spaced frames, row by row."""
         if self._sheet is None:
             raise ValueError("the video has no frames")
         return self._thumbnail, _encode(self._sheet, "JPEG")

@@ -1,4 +1,7 @@
-"""Find torchvision's RAFT weights by name in torch's cache, which torchvision uses too, and download them if they are missing."""
+"""Provide torchvision's published weights of RAFT, a network that estimates optical flow.
+
+The weights are looked up by name in torch's cache, which torchvision uses too. They are downloaded if they are missing.
+"""
 
 import hashlib
 from dataclasses import dataclass
@@ -11,9 +14,10 @@ from aiprod_components.models.configs import RAFT_LARGE, RAFT_SMALL, RAFTConfig
 ADDRESS = "https://download.pytorch.org/models"
 TIMEOUT_SECONDS = 30  # max time that a download waits for a response
 RAFT_CONFIGS = {"raft_large": RAFT_LARGE, "raft_small": RAFT_SMALL}
-# The checkpoint that a size's name stands for.
+# The checkpoint that is used when only a size, such as `raft_large`, is named.
 DEFAULTS = {"raft_large": "raft_large_C_T_SKHT_V2", "raft_small": "raft_small_C_T_V2"}
-# torchvision's checkpoints, whose names say what they were trained on, with the first digits of each file's SHA-256.
+# Maps each of torchvision's checkpoints to the first digits of its file's SHA-256.
+# The letters in a name stand for the data sets that it was trained on, such as C for FlyingChairs.
 DIGESTS = {
     "raft_large_C_T_V1": "22a6c225",
     "raft_large_C_T_V2": "1bb1363a",

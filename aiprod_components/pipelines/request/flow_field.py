@@ -16,7 +16,7 @@ from aiprod_components.values import VideoShape
 
 
 def _check_file(text: str) -> str:
-    """Validate that a text is a NumPy file of flow in base64. Raises ValueError."""
+    """Return the text if it is an optical flow as a base64-encoded NumPy file. Otherwise raise ValueError."""
     read_flow(text)
     return text
 
@@ -33,6 +33,11 @@ def check_flow(flow: str, video: VideoShape) -> None:
 
 
 def guide_by_flow(steps: PlanBuilder, flow: str, chunk: Chunk, size: VideoShape, *, control: str, strength: float) -> Guide:
-    """Add the step that draws a chunk's flow as a colour video of this `size` and encodes it. Return the result as a guide."""
-    call = EncodeFlow(flow, chunk.start, size.height / chunk.video.height, size, control)
-    return Guide(steps.add(chunk.name("reference"), call), size, 0, strength)
+    """Add the step that draws the flow as a colour video and encodes it. Return the resulting latents as a guide.
+
+    A long video is generated in chunks, and the step draws only the frames of `chunk`. `size` is the size of the drawing.
+    `control` names the kind of control image that the LoRA expects. At `strength` 1, the guide has no noise.
+    """
+    scale = size.height / chunk.video.height  # converts the flow's vectors from the video's pixels to the drawing's
+    call = EncodeFlow(flow, chunk.start, scale, size, control)
+    return Guide(steps.add(chunk.name("reference"), call), size, 0, strength)  # 0: the guide begins at the chunk's first frame

@@ -12,7 +12,7 @@ from deployments.service.auth import READ
 from deployments.service.parsing.request_reader import RequestReader
 from deployments.service.videos import VideoService
 
-ModelName = Annotated[str, Path(description="Any of the model's names, also one with slashes.")]
+ModelName = Annotated[str, Path(description="Any of the model's names. The name may contain slashes.")]
 
 
 class ModelRoutes:
@@ -23,9 +23,11 @@ class ModelRoutes:
         self._reader = reader
 
     def routes(self) -> list[Route]:
+        # Describe each route's responses for the OpenAPI document.
         models = openapi_responses({JSON: schema_ref("ModelList")})
         model = openapi_responses({JSON: schema_ref("Model")}, 404)
         info = openapi_responses({JSON: schema_ref("ModelInfo")})
+        # READ is the scope that an API key needs.
         return [
             Route("GET", "/v1/models", self.list_models, READ, models),
             Route("GET", "/v1/models/{model:path}", self.get_model, READ, model),
