@@ -1,6 +1,6 @@
-"""Define the operator and usage calls of `Client` and `AsyncClient`.
+"""Define the methods of `Client` and `AsyncClient` for operators and for usage reports.
 
-They return the server's responses as dictionaries, which the reference of the HTTP API describes.
+The methods return the server's responses as dictionaries. The reference of the HTTP API describes their fields.
 """
 
 import json
@@ -14,7 +14,7 @@ from aiprod_client.responses import read_record
 from aiprod_client.routes import JSON, id_of
 
 ROOT = "/v1/operator"
-SLOW_SECONDS = 90.0  # the timeout for a large report, or for cancelled jobs to stop
+SLOW_SECONDS = 90.0  # the timeout of slow requests, which build a large report or wait for cancelled jobs to stop
 MAX_IDS = 500  # ids per request
 NAME_FIELDS = ("tenant", "key", "user", "model", "error")  # the fields of a JobFilter that `resolve_names` checks
 
@@ -50,7 +50,7 @@ class JobFilter:
 
 
 class OperatorCalls:
-    """The calls that need the scope `operator`, and those of usage."""
+    """The calls that need an API key with the scope `operator`, and the calls that report usage."""
 
     _connection: Connection
 

@@ -28,17 +28,23 @@ class ByteCache(Generic[K, V]):
             return self._entries[key][0]
 
     def get_or_read(self, key: K, read: Callable[[], V], *, measure: Callable[[V], int]) -> V:
-        """Return the cached value, or read and cache it. Threads that ask for the same key wait for one read."""
+        """Return the cached value, or call `read` and cache its result. `measure` returns a value's size in bytes.
+
+        If several threads ask for the same key, one reads the value and the others wait for it.
+        """
         with self._lock:
-            reader = self._readers.setdefault(key, Lock())
-        with reader:
+            key_lock = self._readers.setdefault(key, Lock())
+        with key_lock:
             if (value := self.get(key)) is None:
                 value = read()
                 self.put(key, value, nbytes=measure(value))
             return value
 
     def put(self, key: K, value: V, *, nbytes: int, needed: Container[K] = ()) -> None:
-        """Cache a value, unless its key has one. Keys in `needed` are never evicted, even above the limit."""
+        """Cache a value, unless the key is cached already or the value is larger than `max_bytes`.
+
+        Keys in `needed` are stored at any size, and this call does not evict them, even if the cache exceeds its limit.
+        """
         with self._lock:
             if key in self._entries or (nbytes > self.max_bytes and key not in needed):
                 return

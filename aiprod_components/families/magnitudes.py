@@ -1,8 +1,8 @@
-"""Choose the forward passes that step skipping leaves out, by a calibrated table.
+"""Choose which forward passes step skipping leaves out, using a table that was calibrated for the model.
 
-This is MagCache (Ma et al. 2025, https://arxiv.org/abs/2506.09045). A transformer's residual (what its blocks add to
-the tokens) changes little from step to step, and its magnitude changes alike for all prompts. So a table of these
-changes says in advance where the last residual can be reused.
+This is MagCache (Ma et al. 2025, https://arxiv.org/abs/2506.09045). A transformer's residual is what its blocks add
+to the tokens. The residual changes little from step to step, and its magnitude follows about the same curve for all
+prompts. So a table of that curve says in advance in which steps the last computed residual can be reused.
 """
 
 import json
@@ -25,10 +25,11 @@ Fraction = Annotated[float, Field(ge=0, le=1)]
 class Magnitudes(BaseModel, frozen=True, extra="forbid"):
     """A MagCache table for one model and one number of steps, with the rule for skipping.
 
-    - `threshold`: a pass is skipped while the estimated error since the last computed one stays below this.
+    - `threshold`: passes are skipped while their estimated error, summed since the last computed pass, is below this value.
     - `most_in_a_row`: the max number of consecutive skipped steps.
-    - `retention`: for the first and the second transformer, the fraction of its passes, at the start, that is never skipped.
-    - `conditional`: each step's residual magnitude, relative to the previous step. The first is 1.
+    - `retention`: the fraction of passes, at the start, that is never skipped. Some models switch to a second
+      transformer during sampling, so there is one fraction for each transformer.
+    - `conditional`: for the pass with the prompt, each step's residual magnitude relative to the previous step. The first is 1.
     - `unconditional`: the same for the unconditional pass. None: the table is for sampling without guidance.
     """
 
@@ -55,7 +56,7 @@ class Magnitudes(BaseModel, frozen=True, extra="forbid"):
 
     @property
     def min_steps(self) -> int:
-        """The min number of steps that the table is valid for: three fifths of its own number, rounded up.
+        """The min number of steps that the table is valid for: three fifths of `steps`, rounded up.
 
         With fewer steps, the residual changes more from step to step than the table predicts.
         """

@@ -15,7 +15,7 @@ from aiprod_components.files.written_values import Strict, describe_validation_e
 
 MODEL_FILE = "model.json"
 MAGNITUDES_FILE = "magnitudes.json"  # the table for step skipping (`acceleration: regular`)
-FAMILY = "aiprod"  # the default name of an AIPROD v2 model, and the family in its LoRAs' headers
+FAMILY = "aiprod"  # the default name of an AIPROD v2 model; its LoRA files also give this as their family
 # Glob patterns of the model's files in subfolders.
 LORA_FILES = ("loras/*.safetensors",)
 TOKENIZER_FILES = (
@@ -33,9 +33,9 @@ TOKENIZER_FILES = (
 def _validate_sigmas(sigmas: tuple[float, ...]) -> tuple[float, ...]:
     """Validate a schedule of noise levels. Raises ValueError, which pydantic expects of a validator."""
     try:
-        return explicit(sigmas)
+        return explicit(sigmas)  # checks that the levels fall at every step, from at most 1 to 0
     except InvalidRequestError as error:
-        raise ValueError(error.predicate) from error
+        raise ValueError(error.predicate) from error  # `predicate` is the problem without the field's name
 
 
 Sigmas = Annotated[tuple[float, ...], AfterValidator(_validate_sigmas)]
@@ -52,7 +52,7 @@ class VideoSize(Strict):
 
 
 class ModelFile(Strict):
-    """The defaults of requests that suit how a model was trained.
+    """The contents of `model.json`: default settings for requests, chosen to match how the model was trained.
 
     `video` is the size at which stage 2 was trained; stage 1 was trained at half that width and height. Longer videos are
     made in chunks of at most `video.num_frames`. `shift` is the timestep shift of guided sampling: it is added to the

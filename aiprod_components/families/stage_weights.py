@@ -1,6 +1,7 @@
 """Load one stage's weights from a folder other than the family's, such as a fine-tuned denoiser.
 
-The replacing networks must have the same configs and shapes. This check reads only headers.
+The new networks must have the same configs and tensor shapes as the family's own. The check loads no weights:
+the shapes come from the files' headers.
 """
 
 import json
@@ -27,7 +28,7 @@ def with_weights(family: F, stage: str, folder: Path) -> F:
     Optional networks that `folder` lacks still come from the family's folder. Raises CheckpointError, naming the file
     and the fix, if the stage has no weights, or if the new ones are missing, damaged or of a different network.
     """
-    networks = family.networks_of(stage)
+    networks = family.networks_of(stage)  # the first is required, and the others are optional
     if not networks:
         raise CheckpointError(f"stage {stage} of {family.name} has no weights of its own in the family's folder; leave weights out")
     with copy_errors(folder), checkpoint_errors(folder):
@@ -44,13 +45,16 @@ def with_weights(family: F, stage: str, folder: Path) -> F:
 
 
 def fetch_stage_weights(family: Family, stage: str, weights: str) -> Path:
-    """Return a local folder as it is, or download a stage's networks from the Hub. Raises CheckpointError."""
-    if (name := find_name(weights)) is None:
+    """Return the local folder for `weights`, which is a path or a name on the Hugging Face Hub.
+
+    From the Hub, only the stage's networks are downloaded. Raises CheckpointError.
+    """
+    if (repository := find_name(weights)) is None:
         return Path(weights)
     networks = family.networks_of(stage)
-    # `name.sizes` lists the repository's files. A network's files are NETWORK.* or NETWORK/*.
-    network_files = [file for file in name.sizes if re.split("[/.]", file)[0] in networks]
-    return name.fetch([file for file in network_files if file.endswith((".json", ".safetensors"))])
+    # The keys of `sizes` are the repository's files. A network's files are NETWORK.* or NETWORK/*.
+    network_files = [file for file in repository.sizes if re.split("[/.]", file)[0] in networks]
+    return repository.fetch([file for file in network_files if file.endswith((".json", ".safetensors"))])
 
 
 def _check_same_network(given: NetworkDescription, own: NetworkDescription, *, file: Path) -> None:

@@ -16,16 +16,18 @@ from torch import Tensor
 from aiprod_components.errors import ConfigError, UnsupportedOptionError
 from aiprod_components.kernels.attention_backends import ATTENTIONS, NATIVE
 
-MAX_MATMUL_KEYS = 1024  # up to this many keys, two plain matmuls beat PyTorch's fused kernel on a CPU (by a quarter at 144 keys, in BF16)
+# Up to this many keys, two plain matmuls are faster on a CPU than PyTorch's fused kernel. At 144 keys in BF16, they win by a quarter.
+MAX_MATMUL_KEYS = 1024
 PACKAGES = tuple(name for name in ATTENTIONS if name != NATIVE)  # backends that need an extra package
-# The backends to time, by device type. The first one is PyTorch's own, and always works.
+# The backends to time, by device type. The first is PyTorch's own, and always works. Lossy backends, which quantize
+# their inputs, are left out.
 BACKENDS = {"cpu": ("matmul",), "cuda": ("sdpa", *(name for name in PACKAGES if not ATTENTIONS[name].lossy))}
 PROBE_SHAPE = (1, 64, 2, 128)  # shape for testing whether a backend works: batch, tokens, heads, head width (as in LTX-2)
 TIMING_SHAPE = (1, 8192, 16, 128)  # shape for timing a backend; enough to fill a large GPU
 ROUNDS = 5  # timed runs of each backend; the fastest one counts
-# A backend wins only if it takes less than this fraction of the best time so far. The margin keeps timing noise from
-# deciding. That matters because backends round differently, and each rank and replica makes its own choice, even for
-# a request that another replica has begun.
+# A backend wins only if it takes less than this fraction of the best time so far, so that timing noise does not decide.
+# Each rank and each replica chooses its own backend, and they should agree: backends round differently, and a replica
+# may continue a request that another replica has begun.
 MARGIN = 0.8
 
 Attend = Callable[[Tensor, Tensor, Tensor], Tensor]  # takes queries, keys and values, each batch x tokens x heads x width
@@ -34,10 +36,10 @@ Attend = Callable[[Tensor, Tensor, Tensor], Tensor]  # takes queries, keys and v
 @cache
 def backend_for(device: torch.device, dtype: torch.dtype, head_width: int = PROBE_SHAPE[-1]) -> str:
     """Return the fastest backend for this device, dtype and head width: PyTorch's `matmul` or `sdpa`, or one of `PACKAGES`."""
-    native, *others = _backends_of(device)
-    packages = {name: partial(attend_with, name) for name in others}
-    fitting = {name: attend for name, attend in packages.items() if backend_works(attend, device, dtype=dtype, head_width=head_width)}
-    return fastest({native: _native_attention, **fitting}, device, dtype=dtype)
+    native, *package_names = _backends_of(device)
+    packages = {name: partial(attend_with, name) for name in package_names}
+    working = {name: attend for name, attend in packages.items() if backend_works(attend, device, dtype=dtype, head_width=head_width)}
+    return fastest({native: _native_attention, **working}, device, dtype=dtype)
 
 
 def named_backend(option: str, device: torch.device, *, dtype: torch.dtype, head_width: int) -> str:

@@ -14,11 +14,13 @@ Scales = tuple[float, ...]  # one scale for each batch row, or a single one for 
 
 
 class LayerHooks:
-    """Adds the `active` changes to a layer's output, as PEFT does.
+    """Adds the effect of the LoRAs in `active` to a layer's output, as PEFT does.
+
+    A `Change` is what one LoRA does to this layer, such as a low-rank update or an added bias.
 
     With `lean`, low-rank changes of a linear layer use less memory bandwidth, but round differently. If the input is
-    larger than the weight, the changes are merged into a temporary copy of the weight. Otherwise their second matmul
-    accumulates directly into the layer's output.
+    larger than the weight, the changes are merged into a temporary copy of the weight. Otherwise each change's
+    up-projection accumulates directly into the layer's output.
     """
 
     def __init__(self, layer: nn.Module, *, lean: bool) -> None:
@@ -30,14 +32,14 @@ class LayerHooks:
         layer.register_forward_hook(self._add, prepend=True)
 
     def _merge(self, layer: Any, inputs: tuple[Tensor, ...]) -> None:
-        """Shadow the weight with a merged copy, where that is cheaper.
+        """Hide the weight behind a copy with the changes merged in, if that is cheaper than adding them to the output.
 
         The parameter is not replaced, since offloading tracks it by identity.
         """
         if not self.active or torch.compiler.is_compiling():  # compiled code would not see the shadowing attribute
             return
         weight: Tensor = layer.weight
-        is_dense = type(layer) is nn.Linear and weight.itemsize > 1 and weight.is_contiguous()
+        is_dense = type(layer) is nn.Linear and weight.itemsize > 1 and weight.is_contiguous()  # not quantized
         are_mergeable = all(isinstance(change, LowRank | Bias) and len(scales) == 1 for change, scales in self.active)
         tokens = inputs[0].numel() // layer.in_features
         if not (is_dense and are_mergeable) or tokens < min(weight.shape):
@@ -48,7 +50,7 @@ class LayerHooks:
                 merged["weight"] = torch.addmm(merged["weight"], change.up, change.down, alpha=scale)
             elif isinstance(change, Bias):
                 merged["bias"] = scale * change.bias + (0 if merged["bias"] is None else merged["bias"])
-        vars(layer).update(merged)
+        vars(layer).update(merged)  # Python finds instance attributes before the module's parameters
         self._is_merged = True
 
     def unmerge(self, layer: nn.Module) -> None:

@@ -30,30 +30,30 @@ log = logging.getLogger(__name__)
 class PromptEnhancer:
     """The prompt enhancer stage.
 
-    Raises InvalidRequestError if the family has no language model, and CheckpointError if that cannot be loaded.
+    Raises InvalidRequestError if the family has no language model, and CheckpointError if the model cannot be loaded.
     """
 
     def __init__(self, family: Family, *, device: torch.device) -> None:
         folder = family.language_model()
+        # Stages of one process that use the same folder share one copy of the model.
         self._model = load_once(HelperModel(folder), lambda: load_language_model(folder).to(device), device=device)
         self._family = family
         self._max_bytes = family.limits.max_prompt_bytes
-        # The sections that this model's prompts must have, or None for plain sentences.
+        # The format that the video model requires of prompts, as a set of sections. None: it takes plain sentences.
         self._form = None if family.prompt_form is None else FORMS[family.prompt_form]
 
     def run(self, call: EnhancePrompt, progress: Progress) -> str:
-        """Return the enhanced prompt, or the original one when the model fails, so that the video is still generated."""
-        # `before`: the prompts of a long video's earlier chunks
+        """Return the enhanced prompt. If the language model fails, return the original prompt, so that the video is still generated."""
         prompt = cast(str, call.prompt)
-        before = cast(tuple[str, ...], call.before)
+        earlier_prompts = cast(tuple[str, ...], call.before)  # the prompts of a long video's earlier chunks
         try:
-            enhanced, problem = self._enhance(prompt, before, progress)
+            enhanced, problem = self._enhance(prompt, earlier_prompts, progress)
         except RuntimeError as error:
             if not is_out_of_memory(error):
                 raise
             enhanced = prompt
             problem = "the device is out of memory"
-        progress.advance(MAX_ENHANCED_TOKENS, MAX_ENHANCED_TOKENS)
+        progress.advance(MAX_ENHANCED_TOKENS, MAX_ENHANCED_TOKENS)  # report 100%, even after a shorter answer
         if problem is None:
             return enhanced
         log.warning("prompt not enhanced: %s", problem)
@@ -62,7 +62,7 @@ class PromptEnhancer:
         return unchanged
 
     def _enhance(self, prompt: str, before: tuple[str, ...], progress: Progress) -> tuple[str, str | None]:
-        """Return the model's prompt, and the reason why it is unusable, or None."""
+        """Return a pair: the rewritten prompt, and the reason why it is unusable (None if it is usable)."""
         if self._form is not None and self._form.is_met_by(prompt):
             return prompt, None
         tokens, max_tokens = self._instruction(prompt, before)

@@ -1,7 +1,8 @@
 """Score a video against its prompt with VideoReward (Liu et al. 2025, arXiv 2501.13918), loaded from a folder that the operator provides.
 
-It is a Qwen2-VL that reads a video and an instruction with three special tokens. A linear head turns their hidden states into visual
-quality, motion quality and text alignment. docs/videos/judging.md lists the files of the folder.
+VideoReward is a Qwen2-VL model that reads a video and an instruction. The instruction contains the prompt and three
+special tokens. A linear head turns the hidden states of these tokens into three scores: visual quality, motion
+quality and text alignment. docs/videos/judging.md lists the files of the folder.
 """
 
 import ast
@@ -25,10 +26,8 @@ from aiprod_components.values import VideoShape
 
 ASPECTS = ("VQ", "MQ", "TA")  # visual quality, motion quality, text alignment
 TOKENS = [f"<|{aspect}_reward|>" for aspect in ASPECTS]
-# The name of the variable in prompt_template.py that holds the instruction, and the instruction's placeholder for the
-# prompt.
-INSTRUCTION = "DETAILED_PROMPT_WITH_SPECIAL_TOKEN"
-PROMPT = "{text_prompt}"
+INSTRUCTION = "DETAILED_PROMPT_WITH_SPECIAL_TOKEN"  # the variable in the folder's prompt_template.py that holds the instruction
+PROMPT = "{text_prompt}"  # the placeholder for the video's prompt in that instruction
 # Qwen2-VL's chat template, up to the end of the instruction. Attention is causal, so what would follow changes no
 # score.
 CHAT = "<|im_start|>system\nYou are a helpful assistant.<|im_end|>\n<|im_start|>user\n<|vision_start|>{video}<|vision_end|>{instruction}"
@@ -38,7 +37,10 @@ MIN_FRAME_PIXELS = 128 * 28 * 28
 
 
 class Settings(BaseModel, frozen=True):
-    """The fields of model_config.json that scoring needs. The rest of the file describes the training."""
+    """The fields of model_config.json that scoring needs. The rest of the file describes the training.
+
+    The `Literal` fields serve only to refuse variants of VideoReward that this module does not support.
+    """
 
     fps: PositiveFloat = Field(validation_alias=AliasPath("data_config", "fps"))
     num_frames: PositiveInt | None = Field(default=None, validation_alias=AliasPath("data_config", "num_frames"))

@@ -1,4 +1,7 @@
-"""Log what operators have done, and with which API key. The API and the table `operator_acts` call an entry of this audit log an act."""
+"""Keep the audit log: what operators have done, and with which API key.
+
+An entry of this log is also called an "act", as in the API and in the table `operator_acts`.
+"""
 
 import secrets
 from collections.abc import Sequence

@@ -10,16 +10,17 @@ from deployments.jobs.store import shown_status
 from deployments.jobs.tables import is_claimed, is_failed, is_queued, jobs
 
 # `error_code` is the SQL expression for the code in a job's JSON error. PostgreSQL refuses to read any field of a JSON text
-# that contains \u0000 or a lone surrogate, as an error message may. So all \u escapes are replaced first.
+# that contains \u0000 or a lone surrogate, as an error message may. So each \u is first replaced with a harmless \n.
 _error_text = func.replace(cast(jobs.c.error, Text), "\\u", "\\n")
 _error = type_coerce(cast(_error_text, Text().with_variant(JSON(), "postgresql")), JSON)
 error_code = _error["code"].as_string()
+
 # `is_live` is the condition "queued or running", written so that the database never scans the ended jobs:
-# - The ids come from the two partial indexes, of queued and of claimed jobs.
-# - The bound on `created_at` stops a scan in creation order at the oldest live job.
-# - "+ 0" keeps the database from computing that minimum with the index of all jobs.
-_ages = select(jobs.c.id, jobs.c.created_at).correlate(None)
-_live = _ages.where(is_queued).union_all(_ages.where(is_claimed)).subquery().c
+# - The ids come from two partial indexes: one of the queued jobs, and one of the claimed (running) jobs.
+# - The condition on `created_at` lets a scan in creation order stop at the oldest live job.
+# - The "+ 0" keeps the database from searching the index of all jobs for that oldest live job.
+_ids_and_times = select(jobs.c.id, jobs.c.created_at).correlate(None)
+_live = _ids_and_times.where(is_queued).union_all(_ids_and_times.where(is_claimed)).subquery().c
 is_live = and_(
     jobs.c.id.in_(select(_live.id)),
     jobs.c.created_at >= select(func.min(_live.created_at + 0)).scalar_subquery(),
@@ -39,14 +40,16 @@ class Selection:
     pipeline: str | None = None
     status: str | None = None  # the status that clients see
     error: str | None = None  # an error code
-    # A range of Unix times, without `until` itself. It applies to an ended job's end, and to a live job's creation.
+    # The period from `since` up to but excluding `until`, in Unix time.
+    # An ended job matches if it ended in the period, and a live job if it was created in it.
     since: float | None = None
     until: float | None = None
-    confirmed: Sequence[str] | None = None  # ids of the jobs and batches that a person has confirmed; no others are selected
+    # If the operator was asked "are you sure?", the ids of the jobs and batches that were confirmed. No others are selected.
+    confirmed: Sequence[str] | None = None
 
     @property
     def names_only_owners(self) -> bool:
-        """Return whether the only filters are `tenant` and `key`, so that all of their work is selected."""
+        """Whether no filter other than `tenant`, `key` and `confirmed` is set. Only then can whole batches be selected."""
         return self == Selection(tenant=self.tenant, key=self.key, confirmed=self.confirmed)
 
     def condition(self) -> ColumnElement[bool]:

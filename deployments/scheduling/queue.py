@@ -1,15 +1,18 @@
 """Choose which queued jobs a dispatcher claims for its free slots.
 
-The order is: class, then tenant by weight, then priority within the tenant.
-In each class, tenants take turns by start-time fair queueing (Goyal, Vin and Cheng, 1997). It keeps a virtual
-clock, which counts cost divided by weight instead of seconds. A "tag" is a time on that clock:
+Three things decide the order. First the job class: interactive jobs go before batch jobs. Then the tenant: tenants
+get shares in proportion to their weights. Last, the job's priority among the jobs of its tenant.
+
+In each class, tenants take turns by start-time fair queueing (Goyal, Vin and Cheng, 1997). This algorithm keeps a
+virtual clock, which counts cost divided by weight instead of seconds. A "tag" is a time on that clock:
 
     start tag     when a tenant's next job would start: the later of the virtual time and the tenant's finish tag
     finish tag    when a tenant's last claimed job ends: that job's start tag + its cost / the tenant's weight
     virtual time  the clock's current value: the start tag of the job that was claimed last
 
 The tenant with the smallest start tag goes next. So a new tenant is served next, and an idle tenant saves up no credit.
-A job is charged when it is claimed, so no tag changes when a waiting job is cancelled.
+A job's cost is added to its tenant's finish tag ("charged") only when the job is claimed. So cancelling a waiting job
+changes no tag.
 """
 
 from collections import Counter
@@ -26,7 +29,7 @@ class Candidate(NamedTuple):
     """Describes a job that could run now. A tenant's candidates sort in the order in which they are claimed."""
 
     deadline: float  # its batch's deadline; 0 without a batch
-    rank: float  # sort key: its creation time, minus the head start of its priority
+    rank: float  # sort key: its creation time, moved earlier for a higher priority
     created_at: float
     family: str
     cost: float  # estimated work to charge to its tenant; 0 if an earlier attempt was charged
@@ -43,19 +46,19 @@ class Account(NamedTuple):
 
 @dataclass(frozen=True)
 class ClassQueue:
-    """Describes the queue of one job class, with each tenant's first jobs. `length` also counts jobs that cannot run now."""
+    """Describes the queue of one job class."""
 
-    length: int
+    length: int  # the number of queued jobs, including those that cannot run now
     virtual_time: float
-    last_finish_tag: float  # the latest among all tenants, including those without a waiting job
-    candidates: Mapping[Account, Sequence[Candidate]]
+    last_finish_tag: float  # the largest finish tag of all tenants, including those without a waiting job
+    candidates: Mapping[Account, Sequence[Candidate]]  # the jobs at the front of each tenant's queue
 
 
 @dataclass(frozen=True)
 class TenantTurn:
     """Describes the jobs that one tenant may claim now.
 
-    Each entry of `families` stands for the tenant's next job of that family.
+    `families` has one entry for each job. ("wan", "wan") means the tenant's next two jobs for the family "wan".
     """
 
     tenant: str

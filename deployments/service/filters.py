@@ -22,7 +22,7 @@ TIME_FORMATS = "a month (2026-11), a day (2026-11-30), a time (2026-11-30T08:00Z
 
 # A filter's value. It must not be empty, so that an unset shell variable cannot select everyone's jobs.
 Name = Annotated[str, Field(min_length=1, max_length=1000)]
-# Matches a key's id but never its secret, which must stay out of logs.
+# The id of an API key. The pattern refuses the key's secret, since filters are logged and the secret must not be.
 KeyId = Annotated[str, Field(pattern=r"^key_\w{1,60}$")]
 
 
@@ -49,7 +49,11 @@ def split_model(model: str | None, names: ModelNames) -> tuple[str | None, str |
 
 
 def visible_tenant(tenant: str | None, caller: Caller) -> str | None:
-    """Return the tenant whose data a query may read, or None for all tenants. `tenant` is the caller's filter. Raises ForbiddenError."""
+    """Return the tenant whose data a query may read, or None for all tenants.
+
+    `tenant` is the tenant that the query asks for, if any. Only an admin may ask for another tenant: for other
+    callers, that raises ForbiddenError.
+    """
     if ADMIN in caller.scopes:
         return tenant
     if tenant not in (None, caller.tenant):

@@ -24,8 +24,8 @@ from deployments.storage.stores import Storage
 class NameFields(BaseModel):
     """The names to look up. If `tenant` is given, the other names are searched in that tenant's records only."""
 
-    tenant: Name | None = Field(default=None, description="A tenant. The others must be its own.")
-    key: Name | None = Field(default=None, description="A key's id, its beginning, or `last`.")
+    tenant: Name | None = Field(default=None, description="A tenant. The key and the user must belong to this tenant.")
+    key: Name | None = Field(default=None, description="An API key's id, a prefix of the id, or `last` for the newest key.")
     user: Name | None = Field(default=None, description="The `user` of a request.")
     model: Name | None = Field(default=None, description="A model that is served, or has had jobs.")
     error: Name | None = Field(default=None, description="The code of an error.")
@@ -47,8 +47,8 @@ class NameService:
     def __init__(self, storage: Storage, models: ModelNames, served: Collection[str]) -> None:
         self._storage = storage
         self._models = models
-        self._served = served
-        self._queue = ReportQueue()
+        self._served = served  # the names of the models that are served now
+        self._queue = ReportQueue()  # lookups wait here for their turn to query the database
 
     async def resolve(self, query: NameFields, *, caller: Caller) -> Names:
         """Return the full names. Raises NotFoundError, which lists all that are unknown."""
@@ -59,10 +59,10 @@ class NameService:
         return await self._queue.run(self._resolve, query, tenant, caller, tenant=caller.tenant)
 
     def _resolve(self, query: NameFields, tenant: str | None, caller: Caller) -> Names:
-        everyones = KnownNames(self._storage.database)
-        if tenant is not None and tenant != caller.tenant and not everyones.has("tenant", tenant):
+        all_names = KnownNames(self._storage.database)  # the names in the records of all tenants
+        if tenant is not None and tenant != caller.tenant and not all_names.has("tenant", tenant):
             problem = f"there is no tenant {shown(tenant)}"
-            raise _unknown(problem, "tenant", tenant, everyones.read("tenant"), otherwise="`aiprod tenants list` shows their names")
+            raise _unknown(problem, "tenant", tenant, all_names.read("tenant"), otherwise="`aiprod tenants list` shows their names")
         key = query.key and self._find_key(query.key, tenant)
         model, pipeline = split_model(query.model, self._models)
         names = Names(tenant=query.tenant, key=key, user=query.user, model=model, error=query.error)

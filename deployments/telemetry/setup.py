@@ -5,9 +5,9 @@ from deployments.telemetry.span_export import exporter
 
 
 def start_telemetry() -> None:
-    """Add job fields to log records, and create the span exporter.
+    """Make log records say which job they are about, and create the exporter of tracing spans.
 
-    The exporter is created now because that may import OpenTelemetry's SDK, which would delay the first request.
+    Creating the exporter may import OpenTelemetry's SDK. Doing that now keeps it from delaying the first request.
     """
     logs.install()
     exporter()

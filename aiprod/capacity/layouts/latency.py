@@ -24,8 +24,12 @@ THROUGHPUT_TOLERANCE = 0.02  # throughputs within this fraction count as equal; 
 
 
 def with_latencies(choice: LayoutChoice, costs: Costs, traffic: Traffic | None = None) -> LayoutChoice:
-    """Return the planner's choice with simulated latencies: for the traffic, or else for random arrivals at `SHOWN_LOADS`."""
-    if choice.source is None or not requests_of(costs):  # the stages' times are unknown, so nothing can be simulated
+    """Return the planner's choice of layout, with simulated latencies added.
+
+    The simulation uses `traffic`. Without it, requests arrive at random, at the rates of `SHOWN_LOADS`.
+    """
+    # `source` says where the stages' times come from. Without times or without requests, nothing can be simulated.
+    if choice.source is None or not requests_of(costs):
         return choice
     slo = None if choice.goal is None else choice.goal.slo
     rates = [load * choice.layout.videos_per_hour for load in SHOWN_LOADS]
@@ -35,7 +39,8 @@ def with_latencies(choice: LayoutChoice, costs: Costs, traffic: Traffic | None =
             return (simulate_traffic(costs, layout, traffic, slo),)
         return tuple(simulate_rate(costs, layout, rate, slo) for rate in rates)
 
-    # With a goal, also simulate the layout that was not chosen. If there is none, `choice.other` is the reason as a string.
+    # With a goal, also simulate the best alternative layout, `choice.other`, for comparison.
+    # If no alternative fits, `choice.other` is a string that says why.
     other = () if slo is None or isinstance(choice.other, str) else latencies(choice.other)
     return replace(choice, latencies=latencies(choice.layout), other_latencies=other)
 
@@ -51,9 +56,12 @@ def plan_for_goal(
     node_gpus: int | None = None,
     only_pools: bool = False,
 ) -> LayoutChoice:
-    """Choose between the layout of `plan_layout` and layouts with multi-GPU replicas. If none meets the goal, take the fastest.
+    """Choose a layout that meets the latency goal `slo`. If none meets it, take the fastest.
 
-    `form` is passed to `plan_layout`. With `only_pools`, several stages never share one multi-GPU replica.
+    The candidates are the layout that `plan_layout` chooses, whose replicas have one GPU each, and layouts with
+    multi-GPU replicas. `form` ("shared" or "pools") is passed to `plan_layout`. With `only_pools`, several stages
+    never share one multi-GPU replica.
+
     Raises ConfigError if nothing fits, and InvalidRequestError if latencies cannot be computed.
     """
     slo.check_has_latency()

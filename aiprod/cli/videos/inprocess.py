@@ -21,18 +21,27 @@ if TYPE_CHECKING:
 
 
 def plan_for_model(prompt: str, settings: VideoSettings, *, make: Callable[[str], Family], weights: str | None = None) -> PlannedRequest:
-    """Validate and plan a request. `make` builds the family for the settings' model, which may be a folder or a hub name."""
+    """Validate and plan a request.
+
+    `make` builds a family from the model in `settings`, which may be a family's name, a folder or a hub name.
+    `weights` is the user's `--weights`, if given.
+    """
     model, pipeline = split_model(settings.model or DEFAULT_FAMILY, weights)
     family = make(model)
-    return plan_request(prompt, replace(settings, model=f"{family.name}/{pipeline}".rstrip("/")), family=family)
+    served_name = f"{family.name}/{pipeline}".rstrip("/")  # `pipeline` is "" if the user has named none
+    return plan_request(prompt, replace(settings, model=served_name), family=family)
 
 
 def family_named(name: str, *, hint: str = "") -> Family:
-    """Build a family for planning only, without reading its weights. `hint` is a name that may reveal the model's version."""
-    if names_weights(name):
+    """Build a family for planning only, without reading its weights.
+
+    `hint` is a name, such as that of the weights' folder, from which the model's version may be guessed.
+    """
+    if names_weights(name):  # the name is a folder, a hub name, or NAME=MODEL
         return build_family(family_args(name, None))
-    # The built-in model and the published ones of the CATALOGUE know their own weights. Any other family gets random ones.
+    # The built-in model and the published models in CATALOGUE know where their weights are. Other families get random weights.
     weights = None if name in (DEFAULT_FAMILY, *CATALOGUE) else RANDOM_WEIGHTS
+    # Some families can be described without any weights. For the others, `family_without_weights` returns None.
     return family_without_weights(name, hint=hint) or make_family(name, weights=weights)
 
 

@@ -1,11 +1,12 @@
 """Make a change of the pods' environment variables start a new Ray cluster, without affecting the running clusters.
 
 A pod reads its ConfigMaps and Secrets only at its start, and KubeRay starts a new cluster only when a pod template changes.
-So the head's template is annotated with a digest (hash) of the variables' values.
+So the pod template of Ray's head is annotated with a digest (hash) of the variables' values.
 
-There is one exception. The digests of the values that a service had when we first saw it, its "first digests", are recorded
-on the RayService, and those values get no annotation in the template. So unchanged values never change the template,
-even for a service that a release without digests has created.
+A running service may have no such annotation, because a release without digests has created it. Adding the annotation
+would start a new cluster although no value has changed. To avoid that, the digests of the values that we first see
+are recorded on the RayService itself, as its "first digests". While the values match their first digests, the
+template gets no annotation.
 """
 
 import hashlib
@@ -19,12 +20,15 @@ from aiprod.kubernetes.cluster.service import Cluster, Service, annotations_of, 
 
 CONFIG_MAP = "ConfigMap"
 ANNOTATIONS = {CONFIG_MAP: "aiprod-variables", "Secret": "aiprod-secrets"}  # the annotation that holds each kind's digest
-FIRST_SUFFIX = "-first"  # appended to those names, it gives the RayService's annotations with the first digests
+FIRST_SUFFIX = "-first"  # "aiprod-variables-first" is the RayService's annotation with the first digest of the ConfigMaps
 DIGESTS_MANAGER = "aiprod-variables"  # our field manager's name in server-side apply
 
 
 def record_first_digests(server: ApiServer, *, namespace: str, name: str, kinds: Iterable[str] = ANNOTATIONS) -> None:
-    """Record the digests of the current values as the first ones, unless the RayService has them. Call this before changing values."""
+    """Record the digests of the current values as the first digests, unless the RayService has first digests already.
+
+    Call this before changing any values. `name` is the RayService's name, and `kinds` are keys of `ANNOTATIONS`.
+    """
     path = ray_path(namespace, "rayservices", name)
     if stored := server.find(path):
         annotations = annotations_of(stored)
@@ -38,7 +42,7 @@ def record_first_digests(server: ApiServer, *, namespace: str, name: str, kinds:
 def add_digests(server: ApiServer, service: Manifest) -> None:
     """Add the digests to the head's template in a RayService manifest that is about to be applied.
 
-    If the user may not read the values, the digest that is in the cluster is kept.
+    If the user has no permission to read the values, the template keeps the digest that it has in the cluster.
     """
     stored = server.find(ray_path(service.namespace, "rayservices", service.name))
     head = head_template(service.body)

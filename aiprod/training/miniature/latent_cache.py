@@ -1,4 +1,4 @@
-"""Render the miniature's synthetic clips, encode them with the VAE once, and cache the latents in a file."""
+"""Render the synthetic training clips of the miniature (the demo model), encode them with the VAE once, and cache the latents."""
 
 import hashlib
 import inspect
@@ -28,13 +28,16 @@ CLIPS_PER_CHUNK = 8  # clips that are rendered and encoded at a time
 
 @dataclass(frozen=True)
 class ClipSet:
-    """Specifies `count` square clips. Clip k shows the scene with seed k, so sets of different sizes show the same scenes."""
+    """Specifies `count` square clips.
+
+    Clip k shows the scene with seed k. So two sets that differ only in resolution show the same scenes.
+    """
 
     size: int  # height and width, in pixels
     num_frames: int
     count: int
     mix: SceneMix  # the probabilities of the kinds of scene
-    control: str | None = None  # if set, the clips are this control's videos, such as depth maps
+    control: str | None = None  # a kind of control video, such as depth maps, to render instead of the normal clips
     frame_rate: float = FRAME_RATE
 
     def render(self, seeds: Sequence[int]) -> UInt8[Tensor, "B T H W 3"]:
@@ -53,13 +56,14 @@ class ClipSet:
 def load_or_encode(folder: Path, clips: ClipSet, *, weights: Path, device: str) -> Float[Tensor, "N C T H W"]:
     """Read the normalized latents from `folder`, or create them with the VAE in `weights`.
 
-    The file name contains a digest of the encoder, the mix of scenes and the code that renders them.
+    The file name contains a hash of the encoder, the mix of scenes and the rendering code, so a stale file is not reused.
     """
     file = folder / f"{clips.name}_{_digest(weights / 'vae.safetensors', clips.mix)}.safetensors"
     if not file.is_file():
         vae = load_model(VideoVAE, VideoVAEConfig, weights / "vae").to(device).to(memory_format=torch.channels_last_3d)  # pyright: ignore[reportCallIssue]  # missing in torch's stubs
         chunks = list[Tensor]()
-        with autocast("cpu", torch.float32):  # a training step may be the caller, and under its autocast torch.cat refuses float16
+        # Turn off the CPU autocast of a training step that may have called us: under it, torch.cat refuses float16.
+        with autocast("cpu", torch.float32):
             for start in range(0, clips.count, CLIPS_PER_CHUNK):
                 frames = to_unit(clips.render(range(start, min(start + CLIPS_PER_CHUNK, clips.count))))
                 with torch.inference_mode(), autocast(device, fastest_dtype(device)):

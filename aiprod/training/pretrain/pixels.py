@@ -1,4 +1,7 @@
-"""Decode the frames of spans (pieces of clips), and cut random crops from them for the VAE, the upsampler and the previews."""
+"""Decode spans (runs of consecutive frames of a clip), and cut random crops from them.
+
+The crops are the training data of the VAE, the upsampler and the preview networks.
+"""
 
 import random
 from collections import defaultdict
@@ -25,21 +28,25 @@ from aiprod_components.byte_cache import ByteCache
 from aiprod_components.media.films import read_film
 
 FRAME_CACHE_BYTES = 4 * 2**30  # size of the cache of decoded frames
-# The number of crops ("windows") that are cut from a span, on average, before it makes way for another in the cache.
-# It is high, because decoding a span takes as long as 50 steps of the VAE on an H100.
+# How many crops (also called windows) are cut from a cached span, on average, before another span replaces it.
+# The number is high because decoding one span takes as long as 50 training steps of the VAE on an H100.
 CROPS_PER_SPAN = 128
-FITTED_CROPS_PER_SPAN = 16  # the same for least-squares fits, which use few crops and so must change spans sooner
+# Replaces CROPS_PER_SPAN in least-squares fits. A fit uses few crops in total, so it must change spans sooner to see many.
+FITTED_CROPS_PER_SPAN = 16
 HELD_OUT_SPANS = 16  # max number of spans that validation uses
 MAX_SPANS_PER_DECODE = 16  # max neighbouring spans of a clip that are decoded together
-# Crops are usually at least this many pixels smaller than the frame, so that their position varies. This is the width
-# of one latent at half resolution.
+# Crops are usually at least this many pixels smaller than the frame, so that their position varies.
+# When the frame is scaled to half resolution, this margin is one latent wide.
 CROP_MARGIN = 32
 
 Frames = UInt8[Tensor, "T H W 3"]
 
 
 def max_cached_spans(pixels: int) -> int:
-    """Return how many spans of `pixels` pixels, over all frames, fit in half of the cache. The other half is for decoding ahead."""
+    """Return how many spans fit in half of the cache. The other half is for decoding ahead.
+
+    `pixels` is the size of one span: frames x height x width. An RGB pixel takes 3 bytes.
+    """
     return max(FRAME_CACHE_BYTES // 2 // (3 * pixels), 1)
 
 
@@ -51,10 +58,12 @@ class FrameReader:
 
     def __init__(self, spans: Sequence[Span], *, threads: int = 1) -> None:
         self._cache = ByteCache[str, Frames](FRAME_CACHE_BYTES)
-        self._groups = _group_spans(spans)
-        self.threads = min(threads, max_cached_spans(max(span.video.pixels for span in spans)))
+        self._groups = _group_spans(spans)  # each span's group, by the span's name
+        max_span_pixels = max(span.video.pixels for span in spans)
+        self.threads = min(threads, max_cached_spans(max_span_pixels))
         self._decoders = ThreadPoolExecutor(self.threads, thread_name_prefix="decoder")
-        # Running decodes, by the group's first span; a failed one stays here, so that it is not retried for each batch.
+        # The running decodes, by the name of the group's first span.
+        # A failed decode stays here, so that it is not retried for each batch.
         self._decoding: dict[str, Future[dict[str, Frames]]] = {}
         self._needed = set[str]()  # names of the spans that must not be evicted
         self._bytes_in_work = 0  # size of the groups that are being decoded

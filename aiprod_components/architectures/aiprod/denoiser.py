@@ -1,8 +1,10 @@
 """Run the sampler steps of AIPROD v2's denoiser (stage 1) and refiner (stage 2).
 
-In each step, the video and audio samplers need predicted velocities. Each guidance pass becomes one batch row, all
-rows go through the networks together, and guidance combines the predictions. Requests of the same shape can be
-batched: LoRAs that all of them use are fused into the weights, and the others are applied unfused to their own rows.
+In each step, the video and audio samplers need predicted velocities. Guidance needs several predictions, such as one
+with the prompt and one without. Each prediction is one batch row, and all rows go through the networks together.
+
+Requests of the same shape can share a batch. A LoRA that all of these requests use is fused into the weights,
+unless the weights are FP8. Any other LoRA is applied unfused, and only to the rows of the requests that use it.
 """
 
 from collections.abc import Hashable, Sequence
@@ -44,8 +46,8 @@ PREVIEW_FRAMES = 9  # max frames in a preview
 class FlowStage(PreparesSampling):
     """The flow-matching sampler that the denoiser and the refiner share.
 
-    `component` names the video network (the backbone) to load. With an `audio_network`, audio latents are sampled
-    too.
+    `component` names the video network (the backbone) to load. If `audio_network` names a network too, the stage
+    also samples audio latents.
     """
 
     def __init__(self, family: AiprodFamily, *, component: str, audio_network: str | None = None, device: torch.device) -> None:
@@ -56,7 +58,7 @@ class FlowStage(PreparesSampling):
         if audio_network is not None and family.makes_audio:
             self._audio = load_audio_stream(family, audio_network, device=device)
         backbone = cast(HybridBackbone, fuser.model)
-        self._patch = backbone.config.patch
+        self._patch = backbone.config.patch  # the size of the patch of latents that one token covers
         self._token_bytes = count_token_bytes([backbone])  # for estimates of working memory
         self._network = FlowNetwork(backbone, self._audio, grid=family.grid, device=device)
         self._loras = StageLoras(family, fuser)
@@ -67,7 +69,8 @@ class FlowStage(PreparesSampling):
     def run(
         self, call: Denoise | DenoiseAudio | Refine | Pause | ChooseDraft | PreparedSampling, progress: Progress
     ) -> Latents | AudioLatents:
-        bare_call = PreparedSampling.of(call).call  # a prepared call wraps the call together with its initial noise
+        # A PreparedSampling is a call together with the initial noise that was drawn for it in advance.
+        bare_call = PreparedSampling.of(call).call
         if isinstance(bare_call, ChooseDraft):
             return choose_draft(self, bare_call, progress)
         return run_steps(self, call, progress)
@@ -78,9 +81,9 @@ class FlowStage(PreparesSampling):
 
     def start(self, call: Denoise | DenoiseAudio | Refine | PreparedSampling) -> FlowState:
         prepared = PreparedSampling.of(call)
-        audio = None if self._audio is None or isinstance(prepared.call, Refine) else self._audio.config
+        audio_config = None if self._audio is None or isinstance(prepared.call, Refine) else self._audio.config
         state = start_flow(
-            prepared.call, grid=self._family.grid, audio_config=audio, noise=prepared.drawn, patch=self._patch, device=self._device
+            prepared.call, grid=self._family.grid, audio_config=audio_config, noise=prepared.drawn, patch=self._patch, device=self._device
         )
         # With the option `reference`, tokens are not grouped by noise level: each is modulated separately.
         return replace(state, group=1) if self._family.options.reference else state

@@ -27,8 +27,8 @@ class FusedBlock(nn.Module):
 class Residual:
     """The residual stream within a block. Adding an update is deferred to the next norm, so that one kernel does both.
 
-    A group is a set of tokens with the same shift, scale and gate. `groups` has each token's group index. If it is
-    None, the groups are equally long runs of consecutive tokens.
+    Tokens that are modulated alike, with the same shift, scale and gate, form a group. `groups` has each token's
+    group index. If `groups` is None, the groups are equally long runs of consecutive tokens.
     """
 
     def __init__(self, tokens: Tensor, groups: Tensor | None = None) -> None:
@@ -38,16 +38,16 @@ class Residual:
 
     def add(self, update: Tensor, gate: Tensor | None = None) -> None:
         """Add `gate * update` to the stream. The sum is computed by the next call of `normalized` or `total`."""
-        self.total()
+        self.total()  # first add the previous update, if it is still deferred
         self._waiting = update, gate
 
     def normalized(self, norm: Norm) -> Tensor:
         """Return the normalized stream, after adding any deferred update in the same kernel."""
         if self._waiting is None:
             return normalize(self._tokens, norm, self._groups)
-        self._tokens, normal = add_and_normalize(self._tokens, *self._waiting, norm, self._groups)
+        self._tokens, normalized = add_and_normalize(self._tokens, *self._waiting, norm, self._groups)
         self._waiting = None
-        return normal
+        return normalized
 
     def total(self) -> Tensor:
         """Return the stream with all updates added."""

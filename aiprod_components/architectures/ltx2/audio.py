@@ -1,7 +1,7 @@
 """Encode and decode audio with LTX-2's networks.
 
-The audio VAE encodes log-mel spectrograms as in AudioLDM (Liu et al. 2023): windows of 1024 samples, Slaney's mel scale, and the sample
-rate, hop and number of bands from the VAE's config.
+The audio VAE works on log-mel spectrograms, as in AudioLDM (Liu et al. 2023). They use windows of 1024 samples
+and Slaney's mel scale. The sample rate, the hop length and the number of mel bands come from the VAE's config.
 """
 
 import torch
@@ -23,13 +23,13 @@ class LTX2AudioEncoder(BaseAudioEncoder):
 
     def __init__(self, family: LTX2Family, *, device: torch.device) -> None:
         super().__init__(family, device=device)
-        self._hop = int(self._vae.config.mel_hop_length)
+        self._hop = int(self._vae.config.mel_hop_length)  # samples from one spectrogram frame to the next
         self._filters = mel_filters(rate=self._rate, window=WINDOW, bands=int(self._vae.config.mel_bins)).to(device)
 
     def _seconds_of(self, video: VideoShape) -> float:
         """Return how many seconds of audio are needed for a video's audio latents."""
-        shortest = WINDOW // 2 + 1  # shorter audio cannot be padded by reflection
-        return max(self._frames_of(video) * self._hop, shortest) / self._rate
+        min_samples = WINDOW // 2 + 1  # the spectrogram pads by reflecting half a window, which needs this many
+        return max(self._frames_of(video) * self._hop, min_samples) / self._rate
 
     def _encode(self, samples: Float[Tensor, "2 N"], video: VideoShape) -> Float[Tensor, "1 A L F"]:
         frames = self._frames_of(video)
@@ -37,9 +37,11 @@ class LTX2AudioEncoder(BaseAudioEncoder):
         return self._vae.encode(spectrogram[None].to(self._vae.dtype)).latent_dist.mode().float().cpu()
 
     def _frames_of(self, video: VideoShape) -> int:
-        """Return how many spectrogram frames a video's audio latents decode to. The first latent is a single frame."""
-        compression = round(self._rate / self._hop / self._grid.audio_rate)
-        return (self._grid.audio_tokens_of(video) - 1) * compression + 1
+        """Return how many spectrogram frames a video's audio latents decode to."""
+        # `_rate` is in samples per second, and `audio_rate` is in latents per second.
+        frames_per_latent = round(self._rate / self._hop / self._grid.audio_rate)
+        # The first latent is an exception: it decodes to a single frame.
+        return (self._grid.audio_tokens_of(video) - 1) * frames_per_latent + 1
 
 
 class LTX2AudioDecoder(BaseAudioDecoder):

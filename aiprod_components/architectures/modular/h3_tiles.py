@@ -1,7 +1,7 @@
-"""Decode a clip of MiniMax-H3 in spatial tiles, in batches and on all ranks, and blend the tiles.
+"""Decode the video latents of the model MiniMax-H3 in spatial tiles, and blend the tiles.
 
 Diffusers decodes one tile at a time, so a fast GPU waits for the CPU to launch kernels. This module cuts and blends
-the same tiles as diffusers.
+the same tiles as diffusers, but decodes them in batches, which can be spread over all ranks.
 """
 
 import copy
@@ -14,17 +14,18 @@ import torch
 from jaxtyping import Float
 from torch import Tensor
 
-TILES_PER_BATCH = 7  # tiles per batch: one row at 1344x768, which keeps a B200 busy for longer than the launches take
+# One row of tiles of a 1344x768 video. Even a B200 takes longer to decode such a batch than the CPU takes to launch its kernels.
+TILES_PER_BATCH = 7
 
 Clip = Float[Tensor, "1 C T H W"]
 DecodeTiles = Callable[[Float[Tensor, "N C T h w"]], Sequence[Clip]]  # decodes a batch of latent tiles to pixels
 
 
 class Axis(NamedTuple):
-    """The tiles along one side, in pixels: their common size, and by how much each overlaps the next."""
+    """The tiles along the height or the width of a frame. All values are in pixels."""
 
-    size: int
-    overlaps: list[int]
+    size: int  # the length of every tile
+    overlaps: list[int]  # by how much each tile overlaps the next
 
     @property
     def starts(self) -> list[int]:
@@ -44,11 +45,11 @@ def _lay_out_axis(length: int, *, size: int, min_overlap: int, unit: int) -> Axi
     """Cover `length` pixels with the fewest tiles of `size`. `unit` is the pixels per latent.
 
     The tiles usually cover more than needed. That excess is spread over the overlaps in whole latents: each overlap
-    grows by the same number of latents, and the first overlaps share what remains.
+    grows by the same number of latents, and the first overlaps get one more each until nothing remains.
     """
     if length <= size:
         return Axis(length, [])
-    seams = math.ceil((length - size) / (size - min_overlap))
+    seams = math.ceil((length - size) / (size - min_overlap))  # the number of overlaps: one less than the number of tiles
     covered = size + seams * (size - min_overlap)
     extra_latents, remainder = divmod((covered - length) // unit, seams)
     return Axis(size, [min_overlap + unit * (extra_latents + (seam < remainder)) for seam in range(seams)])

@@ -23,11 +23,14 @@ class InlineExecutor(Executor):
 
 
 def threads_for(*, height: int, width: int) -> Executor:
-    """Return the executor for frames of this size. Small frames stay in the calling thread: a handover would take longer."""
+    """Return the executor for frames of this size.
+
+    Small frames are processed in the calling thread, since passing them to another thread takes longer than the work.
+    """
     return _shared_threads() if height * width > SMALL_PIXELS and usable_cores() > 1 else InlineExecutor()
 
 
 @cache
 def _shared_threads() -> Executor:
-    """Return the pool. All videos of a process share it, so no task may wait for another."""
+    """Return the pool that all videos of this process share. A task must never wait for another task: that could deadlock."""
     return ThreadPoolExecutor(min(usable_cores(), MAX_THREADS), "frames", initializer=make_thread_use_one_core)

@@ -6,7 +6,8 @@ from aiprod_components.errors import ConfigError
 
 CODECS = ("h264", "h265")
 AUTO = "auto"
-# The NVENC preset that corresponds to `auto` and to each preset of x264 and x265.
+# For each value of `video_preset`, the matching preset of NVENC, NVIDIA's hardware encoder.
+# The keys other than `auto` are the presets of x264 and x265.
 PRESETS = {
     AUTO: "p4",
     "ultrafast": "p1",
@@ -27,7 +28,10 @@ WORST_CRF = 51
 
 @dataclass(frozen=True)
 class Encoding:
-    """How a family's videos are encoded, with the fields named as in the config's `args`. Raises ConfigError."""
+    """Says how a family's videos are encoded. Raises ConfigError for an invalid value.
+
+    The fields have the same names as the model's `args` in serve_config.yaml.
+    """
 
     video_codec: str = "h264"
     video_preset: str = AUTO

@@ -45,7 +45,8 @@ from aiprod_components.values import Footage, VideoShape
 if TYPE_CHECKING:  # so that planning does not load torch
     from aiprod_components.tensors import DecodedClip, Latents, PromptEmbeds, Waveform
 
-DRAFT_SUFFIXES = "abcdefgh"[:MAX_DRAFTS]  # suffixes for the step names when a chunk has several candidate drafts (`best_of`)
+# With `best_of`, a chunk has several candidate drafts. Each draft gets one of these letters in the names of its steps.
+DRAFT_SUFFIXES = "abcdefgh"[:MAX_DRAFTS]
 
 
 @dataclass(frozen=True)
@@ -57,20 +58,21 @@ class Chunk:
     video: VideoShape
 
     def name(self, step: str) -> str:
-        """Return the name of a plan step for this chunk."""
+        """Return the name of a plan step for this chunk: STEP for the first chunk, STEP_2 for the second, and so on."""
         return step if self.index == 0 else f"{step}_{self.index + 1}"
 
     def shows(self, frame: int) -> bool:
+        """Return whether this chunk contains a frame, which is counted from the start of the whole video."""
         return self.start <= frame < self.start + self.video.num_frames
 
 
 @dataclass(frozen=True)
 class StageChunk:
-    """A chunk at the resolution of stage 1 or stage 2. `suffix` tells the two stages apart in step names."""
+    """A chunk at the resolution of stage 1 or stage 2."""
 
     chunk: Chunk
-    video: VideoShape
-    suffix: str = ""
+    video: VideoShape  # the chunk's shape in this stage; `chunk.video` is its shape at full size
+    suffix: str = ""  # keeps the step names of the two stages apart: "_half" for the smaller size
 
 
 @dataclass(frozen=True)

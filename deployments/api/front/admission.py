@@ -5,7 +5,7 @@ A backlog is one of two kinds:
 
 - A burst grows for a few seconds and then stops growing, and all of its requests may wait. Clients that wait for each
   response before they send their next request cause only bursts.
-- A flood is long and keeps growing. Its newest requests are refused, until the others can be answered soon.
+- A flood lasts longer and keeps growing. Its newest requests are refused, so that the remaining ones are answered soon.
 """
 
 import asyncio
@@ -22,7 +22,7 @@ MAX_SLOTS = 16  # concurrent requests: enough to keep an ingress busy, and few e
 MAX_SLOTS_PER_TENANT = 8
 MAX_WAITING = 3000  # waiting requests per tenant
 MAX_WAITING_BYTES = 2 * 10**9  # memory of the waiting requests, per tenant
-# A slot is freed after this time at the latest: its request then presumably waits for I/O, and uses no CPU of the ingress.
+# A request holds its slot for at most this long. A slower request presumably waits for I/O, and uses no CPU of the ingress.
 SLOT_SECONDS = 1.0
 # Some requests are expected to block, for example until their video is done. Such a request holds its slot for at most
 # twice the average response time, clamped to these bounds.
@@ -31,9 +31,11 @@ MAX_BLOCKING_SLOT_SECONDS = 0.25
 SMOOTHING = 0.1  # weight of the latest response in the moving average of response times
 SHORT_WAIT_SECONDS = 0.5  # a backlog becomes a burst once its oldest request has waited this long
 BURST_SECONDS = 5.0  # a burst may grow to any size for this long
-FLOOD_GROWTH_FACTOR = 1.25  # a backlog is a flood once it has grown to this multiple of the burst's peak size,
-FLOOD_WAIT_SECONDS = 6.0  # and its oldest request has waited this long
-FLOOD_BACKLOG_SECONDS = 2.0  # a flood's backlog is cut to the number of requests that were admitted in this time
+# A backlog becomes a flood when it has passed both of these limits.
+FLOOD_GROWTH_FACTOR = 1.25  # its size, as a multiple of the burst's peak size
+FLOOD_WAIT_SECONDS = 6.0  # how long its oldest request has waited
+# A flood's backlog is cut to the number of requests that it can clear in this time, at its recent rate.
+FLOOD_BACKLOG_SECONDS = 2.0
 OVERLOAD_MESSAGE = "you send more requests than this server can answer; try again in 5 s, and send fewer"
 
 
@@ -49,7 +51,7 @@ class _Waiter:
 class _Backlog:
     """Holds a tenant's waiting requests, oldest first, and detects whether they are a flood."""
 
-    since: float  # when the burst began: the last time that no request had waited for SHORT_WAIT_SECONDS
+    since: float  # when the burst began: the last arrival at which every waiter had waited less than SHORT_WAIT_SECONDS
     waiters: deque[_Waiter] = field(default_factory=deque[_Waiter])
     peak_size: int = 0  # the peak number of waiters in the first BURST_SECONDS of the burst
     is_flood: bool = False

@@ -1,13 +1,16 @@
 """Give the ingress the methods that Ray Serve's gRPC proxy calls: one with the name of each RPC.
 
-Each method calls `self.grpc_service`, and turns every exception into a gRPC status, since Serve would send the traceback.
+Each method calls `self.grpc_service`, and turns every exception into a gRPC status. Otherwise Serve would send the
+traceback to the client.
 
 An error's details travel in gRPC trailers, but Serve sends trailers only together with a message. So a failed call sends
 an empty message too, which the client never sees:
 
 - After a call with a single response, gRPC itself discards the empty message.
-- After a stream, the front (our layer in Serve's proxy) discards it. Where there is no front, a failed stream raises
-  instead, and the client gets no google.rpc details.
+- After a stream, the front (our layer in Serve's proxy) discards it.
+
+If a stream has not come through the front, nothing would discard the empty message. Such a stream raises an
+exception instead, and the client gets the error without its structured details (google.rpc.Status).
 """
 
 import asyncio
@@ -44,10 +47,12 @@ FindMethod = Callable[[Any], Callable[..., Any]]  # finds, in a deployment, the 
 
 def add_grpc_methods(cls: Deployment) -> Deployment:
     """Decorate a deployment class: add a method for each RPC, which has the RPC's name and calls `self.grpc_service`."""
-    for owner, rpcs in (("grpc_service", RPCS), ("grpc_service.standard_health", HEALTH_RPCS)):
+    # The RPCs of our VideoService, and those of gRPC's standard health service, each with the attribute that handles them.
+    for handler_path, rpcs in (("grpc_service", RPCS), ("grpc_service.standard_health", HEALTH_RPCS)):
         for rpc in rpcs:
             wrap = _streaming if rpc.server_streaming else _unary
-            setattr(cls, rpc.name, wrap(rpc.name, attrgetter(f"{owner}.{method_of(rpc.name)}")))
+            find_method = attrgetter(f"{handler_path}.{method_of(rpc.name)}")
+            setattr(cls, rpc.name, wrap(rpc.name, find_method))
     return cls
 
 

@@ -1,8 +1,11 @@
-"""Pass a call's output, piece by piece, from the compute thread to a host (CPU) thread that finishes it, such as by encoding video.
+"""Pass a call's output, piece by piece, from the compute thread to a host (CPU) thread that finishes it.
 
-A piece is a tensor, such as a chunk of decoded frames. The pieces wait in a queue in RAM, which is bounded in
-bytes. The compute thread blocks while the queue is full. That cannot deadlock: earlier calls have already queued
-all their pieces, so they can finish, and an empty queue admits a piece of any size.
+For example, the compute thread decodes chunks of frames on the GPU, while a host thread encodes them to an mp4.
+Each such tensor is a "piece". The pieces of all calls wait in a queue in RAM, which has a limit in bytes.
+
+The compute thread blocks while the queue is full. That cannot deadlock, for two reasons. Earlier calls have
+already queued all their pieces, so their host threads can finish and free the space. And an empty queue admits
+a piece of any size.
 """
 
 import threading
@@ -42,7 +45,7 @@ class OutputFinishers:
         self.threads = HostThreads("finish", MAX_HOST_CALLS, niceness=niceness)
         self._held_bytes = 0  # total size of the queued pieces
         self._receiving: Future[Any] | None = None  # the future result of the call that the compute thread works on
-        self._changed = threading.Condition()
+        self._changed = threading.Condition()  # guards the backlogs and `_held_bytes`
 
     @property
     def is_behind(self) -> bool:
@@ -51,7 +54,7 @@ class OutputFinishers:
 
     @property
     def is_newest_hung(self) -> bool:
-        """Whether the host thread that hangs belongs to the call that is still computing on the device."""
+        """Whether the watchdog has found a hung host thread, and that thread's call is still computing on the device."""
         return self._receiving is not None and self._receiving is self.threads.hung
 
     def hand_over(
@@ -61,8 +64,9 @@ class OutputFinishers:
         check: Callable[[], None] = lambda: None,
         beat: Callable[[], None] = lambda: None,
     ) -> Future[Any]:
-        """Compute `made.pieces` in this thread while a host thread passes them to `made.finish`. Return the future
-        of that result.
+        """Compute `made.pieces` in this thread, while a host thread passes the pieces to `made.finish`.
+
+        Return a future for the result of `made.finish`.
 
         Both threads call `check`, which raises if the call is cancelled. While this thread waits for space in the
         queue, it calls `beat` to show its watchdog that it is not hung.

@@ -12,8 +12,8 @@ DEFAULT = "default"  # the model name that the benchmarks of SGLang and vLLM-Omn
 class ModelNames:
     """Resolves a model's names: its own name, the operator's `aliases`, and its Hugging Face name.
 
-    Letter case is ignored. If several models have the same name, it means the first of them.
-    `unavailable` has the names of families that could not be loaded.
+    Letter case is ignored. A name that several models share resolves to the first of those models.
+    `unavailable` has the names of families that could not be loaded. `default` is the model that the name "default" means.
     """
 
     def __init__(
@@ -24,24 +24,25 @@ class ModelNames:
         default: str,
         aliases: Mapping[str, str],
     ) -> None:
-        own = [*families, *unavailable]
-        self._own = own
+        served_names = [*families, *unavailable]
+        self._own = served_names  # the models' own names, without aliases
         # Pairs of (a name that clients may use, the served name that it means).
-        named = [(name, name) for name in own]
+        named = [(name, name) for name in served_names]
         named += aliases.items()
         for name, family in families.items():
             if hub_name := family.hub_name:
                 named += [(hub_name, name), (short_name(hub_name) or name, name)]
-        named += [(CATALOGUE[name].repository, name) for name in own if name in CATALOGUE]
+        # CATALOGUE lists the published models by their short names, such as "wan2.2-5b".
+        named += [(CATALOGUE[name].repository, name) for name in served_names if name in CATALOGUE]
         self._spellings = list(dict.fromkeys(spelling for spelling, _ in named))
         self._models = _first_of_each([*named, (DEFAULT, default)])
-        # A local model is also known by its folder's name, since other servers name such a model by its path.
+        # Clients that are written for other servers name a local model by its path. So its folder's name is accepted too.
         self._folders = _first_of_each(
             (family.weights.name, name) for name, family in families.items() if family.weights is not None and family.hub_name is None
         )
 
     def resolve(self, model: str) -> str:
-        """Return FAMILY or FAMILY/PIPELINE for NAME[/PIPELINE], and an unknown name as it is."""
+        """Return the served name for a client's model name, keeping a "/PIPELINE" at its end. Return an unknown name as it is."""
         if served := self._models.get(model.lower()):
             return served
         name, _, last = model.rpartition("/")
