@@ -36,38 +36,43 @@ from aiprod_components.stages import stages_of
 # The subpackages, in the order in which they are asked: the first architecture that recognizes a model serves it.
 SUBPACKAGES = ("remote", "aiprod", "ltx2", "modular", "diffusers")
 ARCHITECTURES: dict[str, Architecture[Family]] = {name: import_module(f"{__name__}.{name}").ARCHITECTURE for name in SUBPACKAGES}
-# The architecture of each built-in model name.
+# Maps the name of each built-in family, such as "miniature", to the architecture that serves it.
 FAMILIES = {name: architecture for architecture in ARCHITECTURES.values() for name in architecture.names}
-# An environment variable that names one more `Architecture` record to load. That architecture has no options of its
-# own.
+# This environment variable may name an extra `Architecture` record, as "module:name". Benchmarks use it to serve
+# simulated models. The extra architecture is asked first, and has no options of its own.
 EXTRA_ARCHITECTURE_VARIABLE = "AIPROD_ARCHITECTURE"
 
 VALID_NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,62}")  # a valid model name
+# Of the args that all models accept (`COMMON_ARGS`), these are not looked up on the Hugging Face Hub by `pin_names`.
 _NON_HUB_ARGS = ("watermark", "flow_estimator", *ACCELERATION_ARGS, *LORA_BUDGET_ARGS, *ENCODING_ARGS)
-# The config args whose values may name something on the Hugging Face Hub: some of the args that all models accept,
-# and some options of each architecture.
+# The config args whose values may name something on the Hub.
 HUB_ARGS = (
     *(key for key in COMMON_ARGS if key not in _NON_HUB_ARGS),
     *(key for architecture in ARCHITECTURES.values() for key in architecture.options.hub_options),
 )
 RESERVED_NAMES = ("api",)  # names that no model may take: `api` is the API's Serve application
-# The option `cache` is the threshold of the block cache: the higher it is, the more blocks are skipped. Above this value
-# the operator gets a warning. The demo model (the miniature) loses quality from 0.2; other models may tolerate more.
+# The block cache skips a transformer's blocks where their output would change little. The option `cache` is its
+# threshold: the higher the threshold, the more is skipped. A `cache` above this constant gives the operator a warning.
+# The demo model (the miniature) loses quality from 0.2; other models may tolerate more.
 HIGH_CACHE_THRESHOLD = 0.5
 
 
 def make_family(name: str, **args: Any) -> Family:
-    """Build a family from the common args (`COMMON_ARGS`) and its architecture's options (see `FamilyArgs`). None means the default.
+    """Build the family `name` from its config args. An arg that is None has its default.
 
-    Raises UnknownModelError naming the known families, CheckpointError for weights that cannot be served, and ConfigError for options.
+    `args` has both the args that all models accept (`COMMON_ARGS`) and the options of the model's architecture.
+    Raises UnknownModelError for an unknown name, CheckpointError for weights that cannot be served, and ConfigError
+    for invalid options.
     """
-    set_args = pin_names(name, args)
+    set_args = pin_names(name, args)  # drops the args that are None, and pins each name on the Hub to one commit
     architecture = _architecture_for(name, set_args)
     options = architecture.options(**{key: value for key, value in set_args.items() if key not in COMMON_ARGS})
     encoding = Encoding(**{key: set_args[key] for key in ENCODING_ARGS if key in set_args})
     weights = set_args.get("weights")
+    # While weights are still being copied into the folder, `copy_errors` reports a missing file as a transient error.
     with nullcontext() if weights is None else copy_errors(Path(weights)):
-        family = architecture.make.load()(name, weights, options)
+        make = architecture.make.load()  # imports the function at its first use
+        family = make(name, weights, options)
     # `unsupported_fields` has an error message for each request field that the model does not support.
     if "loras" in set_args and (reason := family.unsupported_fields.get("loras")):
         raise ConfigError(f"model {reason}")

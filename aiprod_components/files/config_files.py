@@ -1,7 +1,7 @@
-"""Read the YAML and JSON files that people write: configs, recipes and traffic files.
+"""Read the YAML and JSON files that people write, such as configs and training recipes.
 
-Each error is one line with the file, the line number, the problem and the fix. Callers choose the exception type with
-`refuse`.
+Each error is one line with the file, the line number, the problem and the fix. The functions' parameter `refuse` is the
+class of the exception that they raise.
 """
 
 import json
@@ -16,10 +16,10 @@ import yaml
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.files.text_files import ErrorType, read_text, same_name
 
-# Matches no-break spaces before a key or after its colon, which are replaced by the plain spaces that YAML needs.
-# Text pasted from word processors and web pages has them.
+# Matches no-break spaces before a key or after its colon. Text pasted from word processors and web pages has them.
+# YAML needs plain spaces there, so they are replaced.
 WIDE_SPACES = re.compile(r"(?m)^[ -]*[\u00a0\u202f][\u00a0\u202f -]*|(?<=:)[\u00a0\u202f]+")
-# Ten times as fast as yaml.SafeLoader; a PyYAML that was built without libyaml lacks it.
+# CSafeLoader is ten times as fast as SafeLoader, but is missing if PyYAML was built without libyaml.
 FAST_LOADER: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 MERGE = "tag:yaml.org,2002:merge"  # the tag of YAML's merge key `<<`, which a mapping may repeat
 # Advice for the user, keyed by a fragment of the parser's error message.

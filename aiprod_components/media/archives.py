@@ -30,17 +30,24 @@ class Frame(NamedTuple):
 
 
 class DamageReport(NamedTuple):
-    """A report that the `video` or `sound` track is damaged at this point of the file. Video damage lasts until the next frame."""
+    """Says that a track ("video" or "sound") is damaged.
+
+    The report has no timestamp: it is yielded among the frames, at the place of the damage. Damage to the video lasts
+    until the next frame that is yielded.
+    """
 
     track: str
     reason: str
 
 
 class ArchiveReader:
-    """An open video file, which yields what the sandbox decodes. `side` is the max shorter side of its frames, in pixels.
+    """An open video file, which yields what the sandbox decodes. Get one from `open_archive`.
 
-    `tick` is the seconds per unit of the timestamps, and `stated_rate` the frames per second. Both come from the
-    file's header, and are 0 until the first frame is read.
+    `task` is the request that was sent to the sandbox, and `answers` receives the sandbox's messages.
+    The shorter side of each frame has at most `side` pixels.
+
+    Two attributes come from the file's header, and are 0 until the first frame is read: `tick` is the resolution of
+    the timestamps in seconds, and `stated_rate` is the number of frames per second.
     """
 
     def __init__(self, task: Task, answers: Answers, *, side: int) -> None:

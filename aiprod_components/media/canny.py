@@ -20,18 +20,21 @@ from aiprod_components.media.frames import PIXELS_PER_CPU_CHUNK, split_frames
 
 BLUR_SIGMA = 1.0  # standard deviation of the Gaussian, in pixels
 BLUR_RADIUS = 3  # of the Gaussian's kernel, in pixels
-# Gradient magnitudes are rounded to 1/64 level per pixel, so that the two sides of an ideal step tie on every machine.
+# Gradients are measured in brightness levels (0 to 255) per pixel, and are rounded to 1/64 of a level. The pixels on both
+# sides of a sharp edge then have exactly equal gradients, so every machine picks the same pixel as the ridge.
 STEPS_PER_LEVEL = 64
 # For each gradient direction (0, 45, 90 and 135 degrees), the offset (down, right) of the neighbour in that direction.
 NEIGHBOUR_OFFSETS = ((0, 1), (1, 1), (1, 0), (1, -1))
-NEIGHBOURS = np.pad(np.ones((1, 3, 3), bool), ((1, 1), (0, 0), (0, 0)))  # a pixel's eight neighbours, within its own frame
+# Says which pixels count as connected, as a (frame, row, column) mask of 3x3x3: a pixel's eight neighbours in its own
+# frame, and none in the frames before and after.
+NEIGHBOURS = np.pad(np.ones((1, 3, 3), bool), ((1, 1), (0, 0), (0, 0)))
 
 
 def canny_edges(frames: UInt8[Tensor, "B T H W 3"], *, low: float = 5.0, high: float = 12.0) -> Float[Tensor, "B T H W"]:
     """Return edge maps (0 or 1).
 
-    `low` and `high` are the gradients of weak and strong edges, in brightness levels (of 255) per pixel, after the blur.
-    For scale: a sharp step of 100 levels has a gradient of 32.
+    `low` and `high` are the min gradients of weak and strong edges, in brightness levels per pixel, after the blur.
+    For example, a sharp jump of 100 levels has a gradient of 32.
     """
     pieces = split_frames(rearrange(frames.cpu(), "b t h w c -> (b t) h w c"), pixels=PIXELS_PER_CPU_CHUNK)
     edges = torch.cat([_edges(piece, low=low, high=high) for piece in pieces]).to(frames.device)

@@ -1,6 +1,7 @@
-"""Find the words of a prompt that the miniature demo model has never seen, because no file in `lexicon/` has them.
+"""Find the words of a prompt that the miniature demo model has never seen in training.
 
-This module does not import torch.
+The model's training captions are built from lexicons: one file in `lexicon/` for each language, with words and sentence
+templates. A word that is in no lexicon is therefore new to the model. This module does not import torch.
 """
 
 import re
@@ -21,10 +22,13 @@ UNSPACED = re.compile(
     r"[\u0e01-\u0eff\u1000-\u1049\u1780-\u17d3"
     r"\u3005\u3040-\u30ff\u31f0-\u31ff\u3400-\u9fff\uff66-\uff9f\U00020000-\U0003ffff]+"
 )
-# Matches a template's placeholders, and the brackets and bars of its alternatives.
+# Matches the syntax in a lexicon's templates: a placeholder such as "{shape}", a bracket around optional words, or a bar
+# between alternatives.
 TEMPLATE_MARKS = re.compile(r"(\{[^}]*\})|[][|]")
-SINDHI = "۽۾"  # Sindhi's "and" and "in", which Unicode classifies as symbols, and which must not be reported as such
-PLACEHOLDER_MARK = "\0"  # stands for a placeholder in a template's text, where another word is joined on
+# Sindhi's words "and" and "in". Unicode classifies them as symbols, like emoji, but they must not be reported as unknown.
+SINDHI = "۽۾"
+# Replaces each placeholder of a template. It shows where a word is joined to another without a space, as in "wa{shape}".
+PLACEHOLDER_MARK = "\0"
 # Matches a phrase such as "dark blue background". The groups are "dark", "blue background" and "blue".
 BACKGROUND_PHRASE = re.compile(r"\b(?:(\w+) )?((\w+) (?:background|backdrop))\b", re.IGNORECASE)
 # Keys of a lexicon whose values are settings, not words.
@@ -51,7 +55,7 @@ STOP_WORDS = {
     "zh-Hant": "的 了 著 在 有 是 和 與 或 也 很 一 個 隻 條 顆 張 位 裡 中 上 下 這 那 它 從 到 向 地 得 時 並 旁邊 畫面 螢幕",
     "ja": "中 の が を に は で と も へ や から まで して した する ている ています です ます いる ある この その そして って た て "
     "隣 横 画面",
-    "rw": "bw",  # bwa before a vowel
+    "rw": "bw",  # in Kinyarwanda, "bwa" is shortened to "bw" before a vowel
 }
 # Everyday words that no training caption has, but that the text encoder still reads as the right shape or motion.
 SYNONYMS = {

@@ -44,7 +44,7 @@ GUIDANCE_ONLY_FIELDS = ("negative_prompt", "guidance_interval", "guidance_reuse_
 class Native(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=True):
     """Text (and a first frame) to a video or an image, as the model's own pipeline makes it."""
 
-    refines: ClassVar[bool] = False
+    refines: ClassVar[bool] = False  # this pipeline has no stage 2
     pipeline: Literal["native"] = "native"
     negative_prompt: str = Field(default="", description="What to avoid. Needs guidance.")
     num_inference_steps: int = Field(ge=1, description="Denoising steps.")
@@ -52,7 +52,7 @@ class Native(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=True
     guidance_scale_2: Scale | None = Field(
         default=None,
         title="Guidance at low noise",
-        description="Guidance of the second transformer. Beside guidance_scale by default that.",
+        description="Guidance scale of the second transformer, if the model has one. If you set only guidance_scale, both use that value.",
     )
     guidance_interval: tuple[float, float] = Field(
         default=ALL_NOISE_LEVELS, description="Noise levels (lowest, highest) between which guidance applies."
@@ -62,7 +62,8 @@ class Native(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=True
         ge=0,
         le=1,
         allow_inf_nan=False,
-        description="Share of the steps after which guidance reuses its last difference, and saves a pass in each step; 1 turns this off.",
+        description="Fraction of the steps after which guidance reuses the last difference between the predictions with the prompt "
+        "and with the negative prompt. This saves a pass in each later step; 1 turns it off.",
     )
     boundary_ratio: NoiseLevel | None = Field(default=None, description="Noise level below which the second transformer denoises.")
     flow_shift: FlowShift | None = Field(default=None, description="How far the steps crowd towards high noise; 1 spaces them evenly.")

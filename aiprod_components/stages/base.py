@@ -1,7 +1,7 @@
 """Define the interfaces of stages, and of the progress that they report.
 
-A call has up to three phases: prepare, compute and finish. Only the second needs the device.
-`run` does all three. A server runs the first and the last in other threads, so that the GPU stays busy.
+A call has up to three phases: prepare, compute and finish. Only computing needs the device. A stage's `run` does all three.
+A server prepares and finishes calls in other threads, so that the GPU stays busy.
 """
 
 from collections.abc import Callable, Generator, Hashable, Iterable, Iterator, Sequence
@@ -48,9 +48,9 @@ class PreparingStage(Protocol):
         ...
 
     def prepare(self, call: Any, progress: Progress) -> Any:
-        """Return the prepared call, which `run` or `start` accepts in place of the call, possibly more than once.
+        """Return the prepared call. `run` and `SteppedStage.start` accept it in place of the call, even more than once.
 
-        This runs in any thread, beside other calls, and must not touch the device.
+        This may run in any thread while other calls are computed, and must not touch the device.
         """
         ...
 

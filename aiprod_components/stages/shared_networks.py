@@ -1,7 +1,7 @@
 """Load identical networks only once for all stages and models of a process.
 
-Networks are shared only among stages that load inside `SharedNetworks.loading`. Training and weight swaps load outside
-it, so they get networks of their own, which they may change or drop.
+Networks are shared only among stages that load inside the block `with SharedNetworks.loading(...)`. Code that changes or
+drops networks, such as training or replacing a model's weights, loads outside that block and gets its own copies.
 """
 
 import weakref
@@ -27,7 +27,7 @@ class HelperModel:
     folder: Path
 
     def equals(self, other: object, *, is_exact: bool) -> bool:
-        """Return whether both name the same folder. `is_exact` exists only to match `StageNetwork.equals`."""
+        """Return whether both name the same folder. `is_exact` is ignored; callers pass it to every `Source` (below)."""
         return isinstance(other, HelperModel) and self.folder.resolve() == other.folder.resolve()
 
     def resident_bytes(self) -> float:

@@ -12,10 +12,11 @@ from deployments.config.view import Application
 
 
 def shared_errors(application: Application[SharedArgs]) -> Iterator[Mistake]:
-    """Yield a message for each option that a shared process cannot honour."""
+    """Yield a `Mistake` (an option's path and an error message) for each option that a shared process cannot honour."""
     for deployment in application.deployments:
         place = deployment.qualified_name
-        # `user_config.prompts` needs the text encoder. A process without a list of `stages` has all stages.
+        # `user_config.prompts` needs the text encoder, whose name is `EncodePrompt.stage`. A process without a list of
+        # `stages` has all stages, so it never lacks the text encoder.
         lacks_text_encoder = EncodePrompt.stage not in (application.args.stages or [EncodePrompt.stage])
         if deployment.stage_config.prompts and lacks_text_encoder:
             yield mistake_in(
@@ -31,14 +32,16 @@ def shared_errors(application: Application[SharedArgs]) -> Iterator[Mistake]:
 
 
 def group_errors(family: Family, stages: Sequence[str], *, at: str) -> Iterator[Mistake]:
-    """Yield a message if the stages of a shared process with several ranks (GPUs) cannot use those ranks.
+    """Yield a mistake if a shared process with several ranks (GPUs) has `stages` that cannot use those ranks.
 
-    Its denoiser and refiner must support ranks. If the process has neither, another of its stages must.
+    If the process has a denoiser or a refiner, each of the two must be able to use ranks. Otherwise, at least one of its
+    stages must. `at` is the process's path in the config, for the message.
     """
     sampling = [stage for stage in stages if stage in SAMPLING_STAGES]
-    # If no stage can use ranks, the first stage's error explains why.
-    needed = sampling or stages_on_ranks(family, stages) or stages[:1]
-    errors = filter(None, map(family.sharing_error, needed))
+    # If no stage can use ranks, check the first stage, so that its error explains why.
+    checked_stages = sampling or stages_on_ranks(family, stages) or stages[:1]
+    # `sharing_error` returns why a stage cannot divide its work among ranks, or None if it can.
+    errors = filter(None, map(family.sharing_error, checked_stages))
     for error in dict.fromkeys(errors):  # each distinct error once
         yield mistake_in(at, error)
 

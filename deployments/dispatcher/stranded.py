@@ -1,8 +1,10 @@
 """Fail queued jobs that have waited too long for a model or stage that this cluster lacks.
 
-Another cluster may share the queue and have what this one lacks, as during an upgrade. So no job fails while a job
-that needs the same model or stage is running anywhere, or has recently completed.
-Waiting time counts only while this dispatcher runs, so a server that was stopped for days fails no job at its start.
+Another cluster may share the queue and have the missing model or stage, as during an upgrade. So the jobs that need
+a model or stage are not failed while one such job is running anywhere, or has recently completed.
+
+A model or stage counts as missing only from the moment when this dispatcher notices it. So a server that was stopped for
+days fails no job at its start.
 """
 
 import time
@@ -46,7 +48,7 @@ class StrandedJobs:
         self.unserved: list[str] = []  # missing models that had queued jobs at the last check
 
     def fail_overdue(self, stages: StageAvailability, config: DispatcherConfig) -> list[Job]:
-        """Fail the jobs that have waited too long, and return them. Blocks."""
+        """Fail the jobs that have waited too long, and return them. This blocks while it queries the database."""
         now = time.monotonic()
         with self._storage.database.read() as connection:
             if connection.scalar(select(is_paused)):  # the operator may be changing the models
@@ -56,6 +58,7 @@ class StrandedJobs:
             self.unserved = [family for family in families if family not in stages.families]
             all_missing = list(self._find_missing(families, stages, config))
             for missing in all_missing:
+                # Warn once about each model that has queued jobs but is not in the config.
                 if missing.code == UnknownModelError.code and missing.reason not in self._missing_since:
                     way_out = "`aiprod operator jobs --status queued` lists them"
                     log.warning("%s, so its jobs may fail in %g h; %s", missing.reason, missing.hours, way_out)

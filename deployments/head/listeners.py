@@ -31,11 +31,11 @@ def close_wildcard_listeners() -> set[int]:
     import psutil  # installed with Ray
 
     listening = [each for each in psutil.Process().net_connections("tcp") if each.status == psutil.CONN_LISTEN]
-    wide = [each for each in listening if each.laddr and is_wildcard(each.laddr.ip)]
-    # gRPC closes these descriptors itself when it ends, so their numbers must not be reused before.
-    # Instead of closing them, point them at an unbound socket, which nothing can reach.
+    wildcard_listeners = [each for each in listening if each.laddr and is_wildcard(each.laddr.ip)]
+    # gRPC closes these file descriptors itself when it shuts down. If we closed them now, their numbers could be reused,
+    # and gRPC would close other files. So point the descriptors at an unbound socket, which nothing can reach.
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as idle:
         idle.setblocking(False)
-        for each in wide:
+        for each in wildcard_listeners:
             os.dup2(idle.fileno(), each.fd, inheritable=False)
-    return {each.laddr.port for each in wide if each.laddr}
+    return {each.laddr.port for each in wildcard_listeners if each.laddr}

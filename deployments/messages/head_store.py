@@ -18,14 +18,17 @@ def is_connected() -> bool:
 
 
 def put(key: str, text: str) -> None:
-    ray_internals.kv_put.load()(key, text, overwrite=True, namespace=NAMESPACE)
+    kv_put = ray_internals.kv_put.load()  # `load` imports the private function of Ray at its first use
+    kv_put(key, text, overwrite=True, namespace=NAMESPACE)
 
 
 def get(key: str) -> bytes | None:
-    return ray_internals.kv_get.load()(key, namespace=NAMESPACE)
+    kv_get = ray_internals.kv_get.load()
+    return kv_get(key, namespace=NAMESPACE)
 
 
 def get_all(keys: Iterable[str]) -> dict[str, bytes]:
     """Return the values of the keys that exist, in one round trip."""
-    found = ray_internals.kv_client.load()().internal_kv_multi_get([key.encode() for key in keys], NAMESPACE.encode())
+    get_client = ray_internals.kv_client.load()
+    found = get_client().internal_kv_multi_get([key.encode() for key in keys], NAMESPACE.encode())
     return {key.decode(): text for key, text in found.items()}

@@ -10,9 +10,10 @@ from deployments.jobs.records import AppliedLora
 
 def applied_loras(call: Call[Any]) -> list[AppliedLora]:
     """Return the LoRAs that act in a call of a denoiser or refiner. Calls of other stages have none."""
+    # COMPONENTS is ("denoiser", "refiner"). `parts_of` yields everything that is nested in the call's fields.
     uses = [part for part in parts_of(call) if isinstance(part, LoraUse)] if call.stage.startswith(COMPONENTS) else []
-    # In a model with two transformers, `SampleRest` runs only the second (low-noise) one, so LoRAs of the
-    # high-noise one do not act.
+    # Some models have two transformers, for high and for low noise. The call `SampleRest` runs only the low-noise
+    # transformer, so LoRAs for the high-noise transformer have no effect in it.
     return [_describe(use) for use in uses if not (isinstance(call, SampleRest) and use.transformer == "high")]
 
 

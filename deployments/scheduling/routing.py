@@ -11,9 +11,9 @@ T = TypeVar("T")
 class Demand:
     """Describes what a call needs of a replica."""
 
-    place: str = ""  # the stage's id, FAMILY.STAGE
-    loras: frozenset[str] = frozenset()  # by name
-    cost: float = 1.0  # the call's estimated work (`call_cost`)
+    place: str = ""  # the id of the stage that the call is for, as FAMILY.STAGE
+    loras: frozenset[str] = frozenset()  # the names of the LoRAs that the call applies
+    cost: float = 1.0  # the call's estimated work; 1 is a pass of 1000 tokens through the denoiser (see `plan.call_cost`)
 
 
 @dataclass(frozen=True)
@@ -36,9 +36,9 @@ class Load:
         return {"calls": self.calls, "work": self.work, "loras": sorted(self.loras), "unloaded": sorted(self.unloaded)}
 
     def with_calls(self, calls: int, *, cost: float) -> "Load":
-        """Return the load for another number of calls.
+        """Return this load, adjusted to a new total of `calls`.
 
-        Each added call is assumed to have `cost`, each removed call the mean cost.
+        Each added call is assumed to bring `cost` of work. Each removed call is assumed to take away the mean work of a call.
         """
         if calls >= self.calls:
             return replace(self, calls=calls, work=self.work + (calls - self.calls) * cost)

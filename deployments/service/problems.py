@@ -15,6 +15,7 @@ from aiprod_components import errors
 from deployments.failures import Failure, failure_of, requested_pause
 from deployments.jobs.records import Job
 
+# The message that a client gets for an unexpected error, in place of the error's own message.
 UNEXPECTED = "the server failed on this request; its log has the details under this request's id"
 
 # The HTTP status of each error. An error has the status of its most specific class in this table.
@@ -34,7 +35,7 @@ STATUS: Mapping[type[Exception], int] = {
     errors.UnavailableError: 503,
     errors.StorageFullError: 507,
 }
-# The HTTP status for a client that has waited for a failed job, by the job's error code. Other codes give 500.
+# Maps a failed job's error code to the HTTP status for a client that has waited for the job. Other codes give 500.
 JOB_STATUS: Mapping[str, int] = {
     errors.InvalidRequestError.code: 400,
     errors.InvalidMediaError.code: 400,
@@ -42,7 +43,7 @@ JOB_STATUS: Mapping[str, int] = {
     errors.DeviceMemoryError.code: 400,
     errors.ModerationError.code: 400,
     errors.UnknownModelError.code: 404,
-    "worker_lost": 503,
+    "worker_lost": 503,  # the process that worked on the job died; this code has no error class
     errors.UnavailableError.code: 503,
     errors.LoraChangingError.code: 503,
     errors.ModeratorError.code: 503,
@@ -53,9 +54,9 @@ JOB_STATUS: Mapping[str, int] = {
 }
 # Seconds that a client should wait before a retry, by the kind of failure, unless the error states its own time.
 RETRY_AFTER_SECONDS: Mapping[Failure, int] = {
-    Failure.OUTAGE: 5,
-    Failure.LOSS: 5,
-    Failure.OBSTACLE: 120,
+    Failure.OUTAGE: 5,  # something is down or busy, and recovers by itself
+    Failure.LOSS: 5,  # work was lost, as when a replica dies
+    Failure.OBSTACLE: 120,  # the cause lasts for hours or until an operator acts, such as a full disk
 }
 # OpenAI's error `type` for the statuses that have a specific one.
 TYPES = {

@@ -30,7 +30,7 @@ class StepCost:
 
 @dataclass(frozen=True)
 class ComputedCost:
-    """Holds a step's estimated cost. A time is None if the GPU's speeds are unknown."""
+    """Holds the cost of a step as `aiprod fit` estimates it. Each time is None if the speeds that it needs are unknown."""
 
     seconds: float | None  # estimated from the GPU's measured speeds
     sheet_seconds: float | None  # estimated from the GPU's data sheet
@@ -39,7 +39,7 @@ class ComputedCost:
 
 @contextmanager
 def measuring_step(device: torch.device) -> Iterator[StepCost]:
-    """Yield a cost that is filled in at the end of the block."""
+    """Measure the step that runs inside the `with` block. The yielded `StepCost` is filled in when the block ends."""
     cost = StepCost()
     is_cuda = device.type == "cuda"
     earlier_failures = _count_failed_allocations() if is_cuda else 0

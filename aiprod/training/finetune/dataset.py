@@ -37,7 +37,7 @@ class Watcher(Protocol):
     def say(self, text: str) -> None: ...
 
     def warn(self, text: str) -> None:
-        """Show a warning, also where other messages are hidden."""
+        """Show a warning. Unlike `say`, this is shown even if ordinary messages are turned off."""
         ...
 
     def counted(self, what: str, total: int) -> AbstractContextManager[Callable[[int], None]]:
@@ -55,11 +55,12 @@ def check_dataset(recipe: TuningRecipe, family: Family, watcher: Watcher, *, fol
         raise InvalidRequestError(
             f"{recipe.data} does not exist; name the place that the clips have now: aiprod train {folder} data=CLIPS", field="data"
         )
-    rows = read_rows(Path(recipe.data), encoding=recipe.encoding)
+    rows = read_rows(Path(recipe.data), encoding=recipe.encoding)  # a row has one clip's file and caption
     rows = [with_prompts(row, family, trigger=recipe.trigger, default_caption=recipe.caption) for row in rows]
-    recorded = read_recorded_clips(folder)
-    rows = allow_recorded_files(rows, recorded)
-    # A recipe without `directory` is from an early release, which read datasets by other rules.
+    recorded = read_recorded_clips(folder)  # the clips of the run's previous start; empty for a new run
+    rows = allow_recorded_files(rows, recorded)  # keep using these files whole, even if a row selects a part of one
+    # `directory` is where the run was begun. Only recipes of early releases lack it. Those releases read captions by
+    # other rules, so such a run continues with the captions that it has recorded.
     if is_resumed and recipe.directory is None:
         rows = list(_with_recorded_captions(rows, Path(recipe.data), folder=folder))
     check_text_encoding(rows, recorded=recorded)

@@ -23,8 +23,8 @@ from aiprod_components.families.training import Expert
 from aiprod_components.files.written_values import EncodingName, Strict, correct_slips, describe_validation_error, read_model
 from aiprod_components.media.controls import CONTROLS
 
-FULL_TUNING_RATE_FACTOR = 0.1  # factor on a LoRA's default learning rate, for full fine-tuning
-ALIASES = {"fetched": "offloaded", "divided": "sharded"}  # maps field names in the recipes of older runs to today's names
+FULL_TUNING_RATE_FACTOR = 0.1  # the default learning rate of full fine-tuning is that of a LoRA times this factor
+ALIASES = {"fetched": "offloaded", "divided": "sharded"}  # other names that recipes may use for two fields: alias to field
 PATH_FIELDS = ("data", "weights", "denoiser")  # fields that may name a file or a folder
 # The fields that may change when a run resumes. The other fields determine the checkpoint's contents, or what is being trained.
 CHANGEABLE_FIELDS = {
@@ -33,7 +33,8 @@ CHANGEABLE_FIELDS = {
     *("save_every_seconds", "samples", "report_to"),
 }
 ONE_STAGE_PIPELINE = "ti2vid_one_stage"  # the default pipeline for samples
-# The controls that can be trained: those computed from single frames (flow needs pairs).
+# The control signals, such as edges, that a LoRA can be trained to follow. Each is computed from single frames.
+# Optical flow is left out, because it needs pairs of frames.
 TRAINABLE_CONTROLS = tuple(name for name in CONTROLS if name != "flow")
 
 
@@ -52,7 +53,10 @@ Name = Annotated[str, AfterValidator(_check_name)]
 
 
 class Given(Strict):
-    """Probability, for each clip and step, that the first frame is given, as in image to video."""
+    """How often training gives the model a clip's first frame as a condition, as in image-to-video.
+
+    `first_frame` is the probability, for each clip in each step.
+    """
 
     first_frame: float = Field(default=0.3, ge=0, le=1)
 

@@ -49,7 +49,7 @@ from aiprod_components.values import VideoShape
 HALF = "half"  # the view at half resolution, for stage 1
 FULL = "full"  # the view at full resolution
 CAMERA_MOTION = "camera motion"  # a view that stores only the camera's measured motion, and no latents
-FLOW_STRIDE = 4  # the camera's motion is measured on every nth frame
+FLOW_STRIDE = 4  # the camera's motion is measured by optical flow, between frames that are this many frames apart
 KEYFRAMES = 4  # frames per span that are also encoded as still images
 MEASURED_LATENT_FRAMES = 3  # number of a span's first latent frames that are decoded again, to measure the VAE's error
 
@@ -59,7 +59,8 @@ class Encoded(NamedTuple):
 
     latents: Float[Tensor, "C T H W"]
     stills: Float[Tensor, "K C 1 H W"] | None = None  # the frames that `keyframe_numbers` returns, each encoded as an image
-    # The span's `Difficulty` in the view HALF, or its `CameraMotion` in CAMERA_MOTION.
+    # Three numbers that describe the span. In the view HALF, they say how hard the span is to learn (`Difficulty`).
+    # In the view CAMERA_MOTION, they say how far the image moves (`CameraMotion`).
     measures: Float[Tensor, " 3"] | None = None
 
 
@@ -70,7 +71,7 @@ def keyframe_numbers(num_frames: int) -> list[int]:
 
 def encode(vae: VideoVAE, frames: Frames, *, device: torch.device) -> Float[Tensor, "1 C T H W"]:
     """Encode frames in chunks and tiles, as the serving stage does."""
-    tiling = fit_tiling(frames.shape[1] // 16, frames.shape[2] // 16)
+    tiling = fit_tiling(frames.shape[1] // 16, frames.shape[2] // 16)  # the latents' size: the VAE divides each side by 16
 
     def load(chunk: Tensor) -> Tensor:
         return to_unit(rearrange(chunk, "b c t h w -> b t h w c").to(device))

@@ -32,8 +32,8 @@ if TYPE_CHECKING:
 
     from aiprod_components.lora.files import Lora
 
-# Matches the key of a LoRA factor in any common spelling. The group `down` is set for a down factor, and unset for an
-# up factor.
+# A LoRA stores the change of a weight as the product of two factors, "down" (A) and "up" (B). This matches a factor's
+# key in any common spelling. The group `down` is set only for a down factor.
 FACTOR_KEY = re.compile(r"\.((?P<down>lora_A|lora_down|down)|lora_B|lora_up|up)(\.default)?\.weight$")
 
 
@@ -41,8 +41,9 @@ FACTOR_KEY = re.compile(r"\.((?P<down>lora_A|lora_down|down)|lora_B|lora_up|up)(
 class LibraryLoraReader:
     """Reads LoRAs for one transformer. Its methods raise CheckpointError.
 
-    `known` has the shapes of the transformer's weights by name, and `loader` names diffusers' LoRA loader class for
-    it. `original` maps diffusers' layer names to those of the model's original code.
+    `known` maps the names of the transformer's weights to their shapes.
+    `loader` is the name of diffusers' LoRA loader class for this transformer.
+    `original` maps diffusers' layer names to the names in the model's original code.
     """
 
     known: Shapes
@@ -51,15 +52,15 @@ class LibraryLoraReader:
 
     def layout(self, file: Path) -> Layout:
         """Return which layers the file changes, and which of its tensors are skipped, without reading any weights."""
-        if (direct := self._direct(file)) is not None:
+        if (direct := self._direct(file)) is not None:  # the file's names need no conversion by diffusers
             return direct
         # Let diffusers convert small dummy tensors, to learn the new names.
-        outline = _outline(file)
-        layout = self._converted(file, outline)[0]
-        # A role is a kind of tensor, such as a down factor or an alpha. Report as skipped the tensors whose role is
-        # gone after diffusers' conversion, such as DoRA's magnitudes.
+        dummies = _dummy_tensors(file)
+        layout = self._convert_with_diffusers(file, dummies)[0]
+        # A role is a kind of tensor, such as a down factor or an alpha. diffusers' conversion drops some roles, such
+        # as DoRA's magnitudes. Report the tensors of those roles as skipped.
         used_roles = {*SCALAR_ROLES, *(role for layer in layout.layers.values() for role in layer.keys)}
-        matches = {key: KEY.fullmatch(key) for key in outline}
+        matches = {key: KEY.fullmatch(key) for key in dummies}
         dropped = [key for key, match in matches.items() if match and ROLES[match["role"]] not in used_roles]
         return replace(layout, skipped=(*layout.skipped, *dropped))
 
@@ -70,9 +71,9 @@ class LibraryLoraReader:
         alphas = read_alphas(stored)
         if (direct := self._direct(file)) is not None:
             return build_lora(direct, stored.read, alphas, file)
-        layout, tensors = self._converted(file, stored.read_all())
-        # If the file stores its alphas as tensors (`alphas.own`), diffusers' loader has applied them already. It
-        # knows no other source of alphas, so those still have to be applied.
+        layout, tensors = self._convert_with_diffusers(file, stored.read_all())
+        # Alphas scale the layers' changes. If the file stores them as tensors (`alphas.own`), diffusers' loader has
+        # applied them already, so pass on none. The loader ignores alphas from other sources, so pass those on.
         return build_lora(layout, tensors.__getitem__, replace(alphas, own={}, patterns={}, common=None) if alphas.own else alphas, file)
 
     def outline(self, file: Path) -> "Lora":
@@ -82,7 +83,7 @@ class LibraryLoraReader:
         tensors = placeholder_tensors(file)
         if (direct := self._direct(file)) is not None:
             return placeholder_lora(direct, tensors, file)
-        return placeholder_lora(*self._converted(file, tensors), file)
+        return placeholder_lora(*self._convert_with_diffusers(file, tensors), file)
 
     def _direct(self, file: Path) -> Layout | None:
         """Return the layout of a file that needs no translation by diffusers."""
@@ -95,7 +96,7 @@ class LibraryLoraReader:
     def _names(self) -> LayerNames:
         return LayerNames(self.known, {own: own for own in self.original.layers(self.known)})
 
-    def _converted(self, file: Path, tensors: "Mapping[str, Tensor]") -> "tuple[Layout, Mapping[str, Tensor]]":
+    def _convert_with_diffusers(self, file: Path, tensors: "Mapping[str, Tensor]") -> "tuple[Layout, Mapping[str, Tensor]]":
         convert: Any = getattr(import_module("diffusers.loaders.lora_pipeline"), str(self.loader)).lora_state_dict
         try:
             converted: dict[str, Any] = convert(dict(tensors))
@@ -107,7 +108,7 @@ class LibraryLoraReader:
         return layout_of({key: tuple(tensor.shape) for key, tensor in converted.items()}, file, self._names), converted
 
 
-def _outline(file: Path) -> "dict[str, Tensor]":
+def _dummy_tensors(file: Path) -> "dict[str, Tensor]":
     """Return tensors that are converted like the file's, with factors of rank 1."""
     import torch
 

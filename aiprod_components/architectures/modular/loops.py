@@ -1,4 +1,8 @@
-"""Describe the denoising loops of modular pipelines, so that the denoiser can run them one step at a time. Nothing here imports torch."""
+"""Describe the denoising loops of diffusers' modular pipelines, so that the denoiser can run them one step at a time.
+
+diffusers computes each step, in its method `loop_step`. A `Loop` stands in for the `for` loop around that method.
+This module does not import torch.
+"""
 
 import copy
 from collections.abc import Mapping, Sequence
@@ -17,8 +21,8 @@ Latents = Mapping[str, "Tensor"]  # the video latents and the audio latents, by 
 class Loop(Protocol):
     """One kind of denoising loop.
 
-    In its methods, `schedulers` are one request's copies of the model's schedulers. `values` is the pipeline's state:
-    the tensors and settings that its steps read and write, by name.
+    Two parameters recur in the methods. `schedulers` has diffusers' scheduler objects by name. `values` is the pipeline's
+    state: the tensors and settings that its steps read and write, by name.
     """
 
     @property
@@ -28,7 +32,7 @@ class Loop(Protocol):
 
     @property
     def schedulers(self) -> Mapping[str, str]:
-        """The model's schedulers: the name of each subfolder, with its class in diffusers."""
+        """Maps the subfolder of each of the model's schedulers to the name of its class in diffusers."""
         ...
 
     def levels(self, values: ByName) -> Sequence[Any]:
@@ -40,15 +44,15 @@ class Loop(Protocol):
         ...
 
     def for_call(self, schedulers: ByName, call: "Sample") -> ByName:
-        """Return copies of the folder's schedulers for a call."""
+        """Copy the model's schedulers, so that a call has its own, with the call's settings."""
         ...
 
     def for_step(self, schedulers: ByName, step: int) -> ByName:
-        """Return copies of a call's schedulers that are about to take this step."""
+        """Copy a call's schedulers, and set the copies to take the step with the index `step` next."""
         ...
 
     def predicted(self, before: Latents, values: ByName, schedulers: ByName, step: int) -> Latents:
-        """Return the clean latents that a step has predicted, from the values after it."""
+        """Return the clean latents that a step has predicted. `before` has the latents before the step, `values` the state after it."""
         ...
 
 

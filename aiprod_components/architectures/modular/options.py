@@ -1,4 +1,4 @@
-"""Define and validate the config options of modular pipelines."""
+"""Define and validate the config options of models that run as diffusers' modular pipelines, such as MiniMax-H3 ("H3")."""
 
 from dataclasses import dataclass, field
 from typing import Annotated, ClassVar
@@ -16,6 +16,8 @@ TEXT_MODEL_HELP = "A folder or ORG/NAME with the text encoder and its tokenizer,
 AUDIO_VAE_HELP = "A single file for the weights of the audio VAE, here or as ORG/NAME/FILE."
 SPARSITY_HELP = "For FastH3: the fraction of the video's keys that attention skips, instead of the published one. 0 is dense."
 QKV_LAYOUT_HELP = "The order of the rows of qkv_proj in a single file of H3: stacked (ComfyUI's) or interleaved by head (the official one)."
+# This text continues OFFLOAD_HELP. `offload: conditioning` keeps only two things in RAM: the text encoder, and the
+# layers of H3 that compute the AdaLN modulations.
 CONDITIONING_HELP = "conditioning does so only with the text encoder, and with the layers that make H3's modulations."
 # The values of `qkv_layout`.
 STACKED = "stacked"
@@ -37,7 +39,7 @@ class ModularOptions(ComputeOptions):
     offload: Annotated[str, Field(description=f"{OFFLOAD_HELP} {CONDITIONING_HELP}")] = "none"
     workflow: Annotated[str | None, Field(description=WORKFLOW_HELP)] = None
     audio_vae: Annotated[str | None, Field(description=AUDIO_VAE_HELP)] = None
-    # The default is enough for any twelve 16:9 references with a video of the default length.
+    # The default is enough for twelve references of any kind in 16:9, if the generated video has the default length.
     max_reference_tokens: Annotated[int, Field(description=REFERENCE_TOKENS_HELP, ge=1)] = field(default=270_000, kw_only=True)
     text_model: Annotated[str | None, Field(description=TEXT_MODEL_HELP)] = field(default=None, kw_only=True)
     sparsity: Annotated[float | None, Field(description=SPARSITY_HELP)] = field(default=None, kw_only=True)

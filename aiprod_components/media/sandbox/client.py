@@ -5,7 +5,8 @@ variables, and no open files except its pipes and the files to read; `confinemen
 the child's wall-clock time, always kills and reaps it afterwards (even if the caller raises), and accepts only data whose
 size it knows in advance.
 
-When a decoder fails, the upload is blamed only if the same reader then succeeds on a known intact file (a "trial").
+A failure to decode may be the server's fault, such as a broken library. So the decoding is then repeated on a file that is
+known to be intact, which is called a "trial". The upload is blamed only if the trial succeeds.
 """
 
 import io
@@ -25,16 +26,18 @@ from aiprod_components.devices.cores import usable_cores
 from aiprod_components.errors import DecoderError, DecoderKilledError, InvalidMediaError, UnavailableError
 from aiprod_components.media.sandbox.messages import MAX_ERROR, receive, send
 
-MEMORY_BYTES = 2 << 30  # of address space; an 8K video takes more than half of it
-START_SECONDS = 60.0  # starting takes a tenth of a second, but the machine may be busy
-END_SECONDS = 5.0  # for the child to exit after it closed its pipe
+MEMORY_BYTES = 2 << 30  # the child's max address space; an 8K video takes more than half of it
+START_SECONDS = 60.0  # timeout for the child's start, which takes a tenth of a second unless the machine is busy
+END_SECONDS = 5.0  # timeout for the child to exit after it has closed its pipe
 # At most this many children at a time, since each may use a whole processor. Further requests wait.
 CHILD_SLOTS = BoundedSemaphore(usable_cores())
+# The kinds of task (`Task.kind`) that read an image. All other kinds read video or audio.
 IMAGE_TASKS = ("check_image", "read_image", "read_whole_image", "read_mask", "watch_image")
-# The first box of a HEIC file. Its brand may also be the general one, mif1.
+# Matches the start of a HEIC image: a 4-byte length, "ftyp", and a format code such as "heic" or the generic "mif1".
 HEIC_START = re.compile(rb".{4}ftyp(?:he[iv][cxms]|mif1|msf1)", re.DOTALL)
+# The files that trials read.
 INTACT_IMAGE = Path(__file__).with_name("intact.png")
-INTACT_VIDEO = Path(__file__).with_name("intact.mp4")  # H.264 and AAC, so that it serves the readers of audio too
+INTACT_VIDEO = Path(__file__).with_name("intact.mp4")  # has H.264 video and AAC audio, so it serves trials of audio too
 # Signals that mean that a decoder crashed on its input. Any other signal was sent from outside.
 CRASH_SIGNALS = (signal.SIGSEGV, signal.SIGBUS, signal.SIGFPE, signal.SIGABRT, signal.SIGILL, signal.SIGTRAP)
 RETRY_HINT = "repeat the command or request"  # the hint in errors for which the file is not at fault
@@ -48,8 +51,8 @@ serve(**limits)
 # The child's whole environment.
 ENVIRONMENT = {
     "LC_ALL": "C.UTF-8",
-    "MALLOC_ARENA_MAX": "1",
-    # Each frame reuses the memory of the one before, since fresh pages are slow.
+    "MALLOC_ARENA_MAX": "1",  # each further arena of glibc's malloc would reserve address space, which is limited
+    # Make malloc keep freed memory, so that each frame reuses the pages of the previous frame. Fresh pages are slow.
     "MALLOC_MMAP_THRESHOLD_": str(32 << 20),
     "MALLOC_TRIM_THRESHOLD_": str(128 << 20),
 }
@@ -57,7 +60,7 @@ ENVIRONMENT = {
 
 @dataclass(frozen=True)
 class Limits:
-    """What one child may use for all its tasks: CPU seconds, wall-clock seconds, and memory in addition to the tasks' files."""
+    """Limits what one child may use for all its tasks together. The size of the uploads is added to `memory_bytes`."""
 
     cpu_seconds: int
     wall_seconds: float

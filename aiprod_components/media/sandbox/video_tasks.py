@@ -17,11 +17,14 @@ from aiprod_components.media.sandbox.image_tasks import Answer, ImageReaders, Up
 
 
 class Readers(ImageReaders):
-    """Has one method for each kind of task, named like `Task.kind`. Each yields the task's answers.
+    """Has one method for each kind of task that the parent process can send. `Task.kind` is the method's name.
 
-    "Footage" is an uploaded video. A "film" or "archive" is a local file, which the child gets as an open
-    `descriptor`. `period` is the seconds between two output frames, as a fraction in a string. An answer's `times` is
-    the number of consecutive output frames that show its image.
+    Each method yields answers for the parent. An answer is a pair: a JSON header, and bytes such as pixels (or b"").
+    A header `{"times": 3}` means that the next 3 output frames all show this answer's image.
+
+    "Footage" is an uploaded video, whose bytes are in `upload.data`. A "film" or "archive" is a local file, which the
+    child gets as an open file `descriptor`. `period` is the seconds between two output frames, such as "1/24".
+    `start` is the first output frame that the parent needs.
     """
 
     def check_footage(self, upload: Upload) -> Iterator[Answer]:
@@ -30,22 +33,23 @@ class Readers(ImageReaders):
         yield asdict(replace(shape, sound_seconds=seconds, sound_tracks=tracks, sound_channels=channels)), b""
 
     def read_footage(self, upload: Upload, *, num_frames: int, height: int, width: int, period: str, start: int = 0) -> Iterator[Answer]:
-        shown = pick_frames(
+        picked = pick_frames(
             upload.data, field=upload.field, num_frames=num_frames, period=Fraction(period), size=(width, height), start=start
         )
-        for image, times in shown:
+        for image, times in picked:
             yield {"times": times}, image.tobytes()
 
     def read_mask_video(
         self, upload: Upload, *, num_frames: int, height: int, width: int, period: str, descriptor: int | None = None
     ) -> Iterator[Answer]:
-        """Read an upload, or the open file `descriptor`."""
+        """Yield the frames of a mask video. They come from the open file `descriptor` if there is one, else from the upload."""
         pick = partial(pick_frames, upload.data) if descriptor is None else partial(pick_film_frames, descriptor)
-        shown = pick(field=upload.field, num_frames=num_frames, period=Fraction(period), size=(width, height), fit=fit_mask_frame)
-        for image, times in shown:
+        picked = pick(field=upload.field, num_frames=num_frames, period=Fraction(period), size=(width, height), fit=fit_mask_frame)
+        for image, times in picked:
             yield {"times": times}, image.tobytes()
 
     def watch_film(self, upload: Upload, *, descriptor: int, side: int) -> Iterator[Answer]:
+        """Yield the file's properties, then a thumbnail of each frame. A thumbnail's longer side has `side` pixels."""
         yield from scan_video_file(descriptor, field=upload.field, side=side)
 
     def read_film(

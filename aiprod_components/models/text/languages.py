@@ -24,10 +24,11 @@ _SCRIPTS = {
 }
 # Chinese characters and kana count as Japanese if more than this fraction of them is kana.
 KANA_FRACTION = 0.1
-# The min score per word at which a language counts as detected. A lower score may be chance, since related languages
-# share small words.
+# A text gets a score for each language: up to 1 point for each word or letter that is typical of the language.
+# The language counts as detected only if the score per word of the text reaches this value. A lower score may be chance,
+# since related languages share short words.
 EVIDENCE_PER_WORD = 0.2
-FOREIGN_LETTER_SCORE = -2.0  # the score of each letter that the language does not have
+FOREIGN_LETTER_SCORE = -2.0  # added to the score for each letter of the text that the language does not use
 
 
 @dataclass(frozen=True)
@@ -40,7 +41,7 @@ class Language:
     words: frozenset[str]  # its frequent words
     letters: frozenset[str]  # its letters beyond a-z
     characters: frozenset[str]  # the Chinese characters that only this language uses
-    assumed: bool  # whether the script alone suffices to detect it, unless there is evidence for another language
+    assumed: bool  # whether a text in this script is taken to be in this language, unless there is evidence against it
 
 
 def find_script(text: str) -> str | None:

@@ -10,11 +10,12 @@ from aiprod_components.plan import Plan
 def with_tiny_decoder(plan: Plan, family: Family) -> Plan:
     """Replace the final decoder, unless the family has no tiny decoder or the result has no frames.
 
-    In a long video, the VAE still decodes the frames that each next chunk starts from. Those frames are not reused for the
-    final video, so that all chunks come from the same decoder and look alike.
+    A long video is made in chunks, and each chunk continues from frames of the previous chunk. The VAE still decodes
+    those frames. The final video does not reuse them, so that all chunks come from the same decoder and look alike.
     """
     *earlier, last = plan.steps
     if family.tiny_decoder is None or not isinstance(last.call, DecodeVideo):
         return plan
-    call = DecodeTiny(**vars(replace(last.call, decoded=(), decoded_frames=0)))
+    without_reuse = replace(last.call, decoded=(), decoded_frames=0)  # `decoded` lists the chunks that the VAE has decoded
+    call = DecodeTiny(**vars(without_reuse))
     return replace(plan, steps=(*earlier, replace(last, call=call)))

@@ -17,14 +17,15 @@ PREFLIGHT_SECONDS = 600  # how long a browser may cache the response to a prefli
 
 
 class CrossOriginAccess:
-    """Lets pages from `origins` call the API, and lets any page open a signed link (ASGI middleware).
+    """ASGI middleware that lets pages from `origins` call the API.
 
+    Any page may open a signed link, which is a URL with a token that replaces the API key.
     Cookies are not allowed: pages send an API key in `authorization` instead. Pages may send and read any header,
     because clients such as OpenAI's use many custom headers.
     """
 
     def __init__(self, app: ASGIApp, origins: Sequence[str]) -> None:
-        allow = partial(
+        with_cors = partial(
             _AllowedOrigins,
             app,
             allow_headers=("*",),
@@ -32,13 +33,14 @@ class CrossOriginAccess:
             allow_private_network=True,  # lets a public page call a server in the browser's private network
             max_age=PREFLIGHT_SECONDS,
         )
-        self._calls = allow(allow_origins=origins, allow_methods=("GET", "HEAD", "POST", "DELETE"))
-        self._links = allow(allow_origins=("*",), allow_methods=("GET", "HEAD"))
+        # Two wrappers around `app`: one for ordinary API calls, and one for requests that use a signed link.
+        self._calls = with_cors(allow_origins=origins, allow_methods=("GET", "HEAD", "POST", "DELETE"))
+        self._links = with_cors(allow_origins=("*",), allow_methods=("GET", "HEAD"))
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         has_link = scope["type"] == "http" and read_link(HTTPConnection(scope)) is not None
-        answer = self._links if has_link else self._calls
-        await answer(scope, receive, send)
+        middleware = self._links if has_link else self._calls
+        await middleware(scope, receive, send)
 
 
 def origin_refusal_message(origin: str) -> str:

@@ -26,14 +26,15 @@ def check_query(
     `body_filters` names the filters that the route takes in its JSON body.
     `api_field_names` returns the names of all fields and filters in the whole API (see `collect_field_names`).
     """
-    absent = [name for name in known if name not in query]
+    unsent = [name for name in known if name not in query]  # an unknown name may be a misspelling of one of these
+    # A client may send a name of any length, so the errors below cut it to 60 characters.
     for name in query:
         if name in known:
             _check_single(name, query.getlist(name), known[name])
         elif any(is_misspelling(name, field) for field in body_filters):
             message = f"{shown(name)} is not a query parameter of this route; filters belong in the JSON body"
             raise InvalidRequestError(message, field=name[:60])
-        elif meant := next((each for each in absent if is_misspelling(name, each)), None):
+        elif meant := next((each for each in unsent if is_misspelling(name, each)), None):
             message = f"{shown(name)} is not a query parameter of this route; did you mean {meant}?"
             raise InvalidRequestError(message, field=name[:60])
         elif _is_named_like(name, api_field_names()):

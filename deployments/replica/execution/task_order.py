@@ -1,4 +1,7 @@
-"""Choose the compute thread's next tasks (calls): describe them and the device to the scheduling policy, and apply its decision."""
+"""Choose which task a replica's compute thread runs next. A task is a call that the replica has accepted.
+
+The scheduling policy (`deployments/scheduling/`) decides. This module tells the policy about the tasks and the GPU.
+"""
 
 import time
 from collections import defaultdict
@@ -12,7 +15,8 @@ from deployments.scheduling.policy import charge, choose, family_of
 from deployments.scheduling.ranks import assign_ranks
 from deployments.scheduling.state import JOBS_PER_ROUND, Device, History, WholeJob
 
-# Assumed seconds per unit of cost for a kind of call without timings; low, so that it runs and is timed soon.
+# A call's cost is its estimated work, and timings convert cost to seconds. This rate is assumed for a kind of call that
+# has not been timed yet. It is low, so that such a call runs soon and gets timed.
 UNTIMED_SECONDS_PER_COST = 0.001
 
 
@@ -20,12 +24,12 @@ class TaskOrder:
     """Keeps the scheduling policy's history for one compute thread, and estimates each task's remaining seconds from timings."""
 
     def __init__(self, gpu: GPU) -> None:
-        self.jobs_per_round = JOBS_PER_ROUND
+        self.jobs_per_round = JOBS_PER_ROUND  # how many jobs a family may run before a waiting family gets the GPU
         self._gpu = gpu
         self._history = History()
         self._move_seconds = 0.0  # duration of the last move of weights between RAM and GPU
         self._preparing = list[Hashable]()  # the jobs that have a call which a host thread is preparing
-        self._steps = StepTimes()  # wall-clock seconds of a sampler step, by `Task.workload`
+        self._steps = StepTimes()  # seconds of a sampler step, for each group of equally slow calls (`Task.workload`)
         self._rates = StepTimes()  # seconds per unit of cost, by stage and type of call
         self._family_seconds = defaultdict[str, float](float)  # total seconds of finished calls, by family
         self._family_costs = defaultdict[str, float](float)  # total cost of the same calls
@@ -33,7 +37,7 @@ class TaskOrder:
     def choose(self, tasks: Sequence[Task]) -> list[Task]:
         """Return the task that goes next, then those that may be batched with it. An empty list means wait."""
         for task in tasks:
-            task.expected = self._estimate(task)
+            task.expected = self._estimate(task)  # the seconds of work that the task has left
         stage_ids = {task.stage_id for task in tasks}  # the stages with waiting calls, as FAMILY.STAGE
         self._gpu.order.waiting = stage_ids  # the weights of these stages are offloaded last
         device = Device(
@@ -49,10 +53,11 @@ class TaskOrder:
         return chosen
 
     def assign(self, tasks: Sequence[Task], *, count: int) -> list[tuple[Task, range]]:
-        """Return the tasks that run a step now, each with its range of the `count` ranks."""
+        """In a replica with `count` ranks (GPUs), return the tasks that take a step now, and the ranks that each gets."""
         for task in tasks:
             task.expected = max(self._estimate(task), _left_at_own_pace(task))
-            # The call must end early enough for the job's other steps, whose time is estimated as if they ran on one GPU.
+            # The call is due before the job's deadline, to leave time for the job's other steps. Their time is
+            # estimated as if they ran on one GPU.
             task.due = task.deadline - task.other_cost * self._family_rate(task) * count
         chosen, self._history = assign_ranks(tasks, self._history, count=count, now=time.monotonic())
         return chosen

@@ -16,7 +16,9 @@ from aiprod.training.miniature.world.scenes import BACKGROUNDS, CAMERAS, PATTERN
 from aiprod_components.miniature.palette import lighter
 
 MAX_BACKGROUND_DISTANCE = 22.0  # a pixel is background if its colour is within this distance of some blend of the two tones
-MAX_TONE_ERROR = 20.0  # max distance of a measured tone from the palette's; an even blend of two backgrounds is off by 32
+# The max distance of a measured tone from the tone that the renderer draws. It is low enough to reject a half-and-half
+# mix of two background colours, which is 32 away.
+MAX_TONE_ERROR = 20.0
 CAMERA_SPEEDS = (0.5, 0.75, 1.0, 1.25, 1.5)  # camera speeds to try, relative to the renderer's: a generated camera may differ
 _MIN_CORRELATION = 0.5  # min correlation between the pixels and the best of the known patterns
 
@@ -47,7 +49,7 @@ def distance_to_tones(pixels: Float[Tensor, "... 3"], tones: Float[Tensor, "2 3"
 
 
 def camera_path(camera: str, t: Float[Tensor, " T"], *, speed: float) -> tuple[Float[Tensor, "2 T"], Float[Tensor, " T"]]:
-    """Return a camera move's shift and zoom at the times `t`. A point x of the world appears at (x + shift) * zoom.
+    """Return a camera move's shift and zoom at the times `t`, in seconds. A point x of the world appears at (x + shift) * zoom.
 
     `speed` is the camera's speed relative to the renderer's.
     """

@@ -19,8 +19,8 @@ from aiprod.training.objectives.prompts import FrozenPromptEncoder
 from aiprod_components.architectures import make_family
 from aiprod_components.diffusion.schedulers import shifted_flow
 
-# When the video learns to follow input audio: the fraction of clips in which another noise replaces the click of each
-# bounce, since users record their own sounds, such as claps.
+# In a synthetic clip, each bounce of an object makes a click. When the model learns to follow input audio, this fraction
+# of the clips has another sound instead of the click, because users record their own sounds, such as claps.
 OTHER_BOUNCE_SOUND_FRACTION = 0.5
 ATTRIBUTE_DROP = 0.3  # in distillation, the max probability that a caption omits an attribute such as the colour
 
@@ -37,6 +37,7 @@ class RenderedFlowRecipe(FlowRecipe):
 
 
 def flow_objective(recipe: RenderedFlowRecipe, *, output: Path) -> FlowObjective:
+    """Build a recipe's objective. `output` is the model's folder: it has the networks trained so far, and gets the new one."""
     sigmas = make_family(FAMILY, weights=str(output)).sampling.distilled_sigmas
     return FlowObjective(
         recipe, workspace_in(output), recipe.source(output), load_prompt_encoder(output, recipe.device), distilled_sigmas=sigmas
@@ -57,6 +58,7 @@ class RenderedDistillationRecipe(DistillationRecipe):
 
 def distillation_objective(recipe: RenderedDistillationRecipe, *, output: Path) -> DistillationObjective:
     family = make_family(FAMILY, weights=str(output))
+    # `weight` is how often this kind of batch is drawn. There is only one kind here, so it is always drawn.
     clips = CachedClips(size=recipe.size, num_frames=recipe.num_frames, count=recipe.count, batch=recipe.batch, weight=1, mix=recipe.mix)
     captions = Captions(english_share=recipe.english_share, dropout=0, attribute_drop=ATTRIBUTE_DROP)
     source = ClipSource([clips], captions, Path(recipe.cache), output, recipe.device, held_out_clips=recipe.held_out)
