@@ -1,7 +1,9 @@
 """Read pools.yaml, which describes the available hardware and its price. The planner and the Kubernetes overlays use it.
 
-A pool is a set of equal nodes with the same label `aiprod-pool`. Replicas that take a fraction of a GPU are packed as Ray packs them:
-onto the fullest GPU that can take them.
+A pool is a set of equal nodes with the same label `aiprod-pool`.
+
+This module also counts how many GPUs a set of replicas needs. Like Ray, it puts a replica that needs a fraction of a GPU
+on the fullest GPU that still has enough free.
 """
 
 import math
@@ -18,7 +20,8 @@ from aiprod_components.files.written_values import Strict, matching
 
 POOL_LABEL = "aiprod-pool"  # the Ray node label whose value is the name of the node's pool
 EPSILON = 1e-9  # tolerance for rounding errors in sums of GPU fractions
-# Matches one part of the option `--gpus`, NAME[:COUNT][@PRICE], such as H100:8@2.50. NAME may be the path of a .json report.
+# Matches one comma-separated part of the option `--gpus`: NAME[:COUNT][@PRICE], such as H100:8@2.50.
+# NAME may also be the path of a .json file with the measurements of `aiprod doctor --gpu`.
 GPUS_OPTION = re.compile(r"(?P<card>.+\.json|[^:@;+]+)(:(?P<count>[1-9]\d{0,3}))?(@(?P<price>\d{1,9}(\.\d+)?))?")
 # Matches a count that is written without its colon, such as "8x H100". Such a count is refused, because it would be
 # mistaken for a part of the GPU's name, or for its memory size.
@@ -27,7 +30,11 @@ Price = Annotated[float, Field(ge=0, allow_inf_nan=False)]
 
 
 class ReplicaResources(Strict):
-    """Resources of a replica: GPUs, CPUs as Ray counts them, computing threads, and gigabytes of weights."""
+    """The resources of one replica.
+
+    `gpus` and `cpus` are what Ray reserves for it. `threads` is the number of threads that it computes with.
+    `memory_gb` is the size of its weights.
+    """
 
     gpus: float = Field(default=0.0, ge=0)
     cpus: float = Field(default=1.0, ge=0)
@@ -47,16 +54,18 @@ class Pool(Strict):
 
     `price_per_hour` is the price of one GPU. It defaults to an example price for that kind of GPU.
 
-    For a simulation of latencies, `stages` assigns stages to the pool by hand. Such a pool may also be a single
-    machine without GPUs, whose `cores` the stages share. `speed` is the pool's speed relative to the measured stage
-    times.
+    For a simulation of latencies:
+    - `stages` assigns stages to the pool by hand.
+    - `cores` makes the pool a single machine without GPUs. Its stages share that many CPU cores.
+    - `speed` says how many times as fast the pool is as the hardware on which the stages were timed.
 
-    On Kubernetes, a node is a pod on one of the machines that `node_selector` selects. A node that is idle for
-    `idle_seconds` is removed.
-    The ingress and the dispatcher run in the pool that has `api` set, and only that pool's pods get the database's password.
-    Spot machines need `notice_seconds`, the time between the preemption notice and the machine's end: 15 on GKE, 30
-    on Azure, 120 on AWS.
-    A pool that is `part_of` another pool may also use the machines that are reserved for that other pool.
+    On Kubernetes, each node of the pool is a pod:
+    - `node_selector` selects the machines on which the pods may run.
+    - `idle_seconds` is the time after which an idle node is removed.
+    - `api` marks the pool that runs the ingress and the dispatcher. Only its pods get the database's password.
+    - `notice_seconds` is required for spot machines. It is the time between the preemption notice and the machine's
+      end: 15 on GKE, 30 on Azure, 120 on AWS.
+    - `part_of` names a pool from which this pool was split off. This pool may use that pool's reserved machines too.
     """
 
     name: str = Field(min_length=1)

@@ -58,14 +58,18 @@ class DeviceStages:
         self._finishers = OutputFinishers()  # threads for a call's work on the host, such as encoding the mp4
 
     def __getitem__(self, name: str) -> Stage[Any, Any]:
+        """Return a stand-in for the stage. Its `run` calls `self.run`, which loads the real stage if necessary."""
         return _NamedStage(self, name)
 
     def load(self, names: Iterable[str]) -> None:
         """Load the stages that are not loaded yet. Raises CheckpointError and DeviceMemoryError."""
         for name in names:
             if name not in self._loaded:
-                self._gpu.add(name, partial(self._loaded.get, name))
-                load_on_gpu = partial(self._gpu.load, name, partial(self._make, name))
+                get_stage = partial(self._loaded.get, name)  # returns None until the stage is loaded
+                self._gpu.add(name, get_stage)
+                make = partial(self._make, name)
+                load_on_gpu = partial(self._gpu.load, name, make)
+                # `_compute` calls `load_on_gpu`. If memory runs out, `load_out_of_memory_error` builds the error for the user.
                 self._loaded[name] = self._compute(name, load_on_gpu, load_out_of_memory_error)
 
     def run(self, name: str, call: Any, progress: Progress) -> Any:

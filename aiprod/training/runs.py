@@ -1,6 +1,9 @@
 """Carry out a planned training run, whether it fine-tunes a model or pretrains a new one.
 
-A run is a list of parts that are trained in turn: a new model has sixteen, and a LoRA one for each denoiser.
+A run is a list of parts that are trained one after the other. A part is a network or a training phase. Pretraining a
+new model has sixteen parts. Training a LoRA has one part for each of the model's denoisers.
+
+Two objects receive a run's progress: a `Watcher` shows messages to the user, and an `Observer` takes each step's metrics.
 """
 
 import gc
@@ -24,37 +27,38 @@ ProgressBar = AbstractContextManager[Callable[[int], None]]  # yields a function
 
 @dataclass(frozen=True)
 class PartToTrain:
-    """Describes a part (a network or a training phase) that has steps left."""
+    """Describes a part whose training is not finished yet."""
 
     name: str  # prefix of the part's metrics in experiment trackers
     title: str  # shown on the progress bar
     folder: Path  # for the part's checkpoints and log
     steps: int
-    earlier_steps: int  # steps of the parts before it, by which trackers offset its step numbers
+    earlier_steps: int  # total steps of all earlier parts; trackers add it to this part's step numbers
     train: Callable[[Observer, ProgressBar], None]  # loads the network, trains it, and writes the result
 
 
 @dataclass(frozen=True)
 class Training:
-    """Holds a planned run, in a form that can be sent to workers."""
+    """Holds a planned run, in a form that can be sent to worker processes."""
 
     name: str
     folder: Path
     recipe: TuningRecipe | ModelRecipe
     record_start: Callable[[Watcher], None]  # records the start in the run's folder; only one process calls it
-    # Every rank iterates over this; after the last part, it finishes the run.
+    # Yields the unfinished parts. Every rank runs this generator. After the last part, the generator finishes the run.
     parts: Callable[[Watcher], Generator[PartToTrain]]
     is_elastic: bool = False  # the run fits in GPU memory with any number of workers
 
     def train_alone(self, watcher: Watcher) -> None:
         """Train the whole run in this process."""
-        check_device(self.recipe.device)  # the plan may be one for another machine
+        check_device(self.recipe.device)  # the run may have been planned for a device that this machine lacks
         self.begin(watcher)
         self.train_parts(watcher)
 
     def begin(self, watcher: Watcher) -> None:
         """Check that the run's trackers are installed, and record its start."""
-        for kind in self.recipe.report_to:  # checked first: a missing tracker in the saved recipe would fail every later start
+        # Check the trackers before the recipe is saved. A saved recipe with a missing tracker would make every restart fail.
+        for kind in self.recipe.report_to:
             load_tracker(kind)
         with full_disk_errors(self.folder):
             self.record_start(watcher)

@@ -22,9 +22,10 @@ if TYPE_CHECKING:  # so that planning does not load torch
 
 @dataclass(frozen=True)
 class DecodeAudio(Call["Waveform"]):
-    """Decode the audio latents of consecutive clips into one waveform. `video` is the size of the whole video.
+    """Decode the audio latents of a video's clips (one, or several consecutive ones) into one waveform.
 
-    `heard` has a number for each clip: how many of its first audio latents repeat the end of the previous clip.
+    `video` is the shape of the whole video, which gives the waveform's length.
+    `heard` has one number for each clip: how many audio latents at the clip's start repeat the previous clip's end.
     """
 
     stage: ClassVar[str] = "audio_decoder"
@@ -34,15 +35,18 @@ class DecodeAudio(Call["Waveform"]):
     heard: tuple[int, ...] = (0,)
 
     def work(self, grid: LatentGrid) -> Work:
-        # One forward pass per clip, the audio tokens of an average clip, and the bytes of the waveform.
-        return Work(
-            len(self.clips), grid.audio_tokens_of(self.video) // len(self.clips), int(self.video.seconds * WAVEFORM_BYTES_PER_SECOND)
-        )
+        network_calls = len(self.clips)
+        average_tokens_per_clip = grid.audio_tokens_of(self.video) // len(self.clips)
+        output_bytes = int(self.video.seconds * WAVEFORM_BYTES_PER_SECOND)
+        return Work(network_calls, average_tokens_per_clip, output_bytes)
 
 
 @dataclass(frozen=True)
 class DecodeAudioFile(Call[Video]):
-    """Decode audio latents into an audio file ("m4a" or "wav") that is exactly as long as `video`."""
+    """Decode audio latents into an audio file ("m4a" or "wav") that is exactly `video.seconds` long.
+
+    The result has the type `Video`, although the file holds only audio.
+    """
 
     stage: ClassVar[str] = "audio_decoder"
     token_cost: ClassVar[float] = AUDIO_TOKEN_COST
@@ -51,7 +55,10 @@ class DecodeAudioFile(Call[Video]):
     container: str = "m4a"
 
     def work(self, grid: LatentGrid) -> Work:
-        return Work(1, grid.audio_tokens_of(self.video), int(self.video.seconds * AUDIO_FILE_BYTES_PER_SECOND[self.container]))
+        network_calls = 1
+        tokens = grid.audio_tokens_of(self.video)
+        output_bytes = int(self.video.seconds * AUDIO_FILE_BYTES_PER_SECOND[self.container])
+        return Work(network_calls, tokens, output_bytes)
 
 
 @dataclass(frozen=True)

@@ -1,7 +1,7 @@
 """Decide how the ranks (GPUs) of a sampling stage divide one step.
 
-They split the tokens (sequence parallelism), the two guidance passes (CFG parallelism), or both. The stages follow this
-rule, and the capacity planner estimates costs by it.
+The ranks split the tokens (sequence parallelism), the two guidance passes (CFG parallelism), or both.
+The stages and the capacity planner both use `ParallelConfig`, so that estimated costs match what the stages do.
 """
 
 from dataclasses import dataclass
@@ -16,11 +16,13 @@ BOTH_PARALLEL = "both"
 
 @dataclass(frozen=True)
 class ParallelConfig:
-    """A parallelism setting, and the number of attention heads that limits it.
+    """Holds the option `parallel`, which says what the ranks split, and the network's number of attention heads.
 
-    `parallel` says what the ranks split. Splitting tokens needs a number of ranks that divides `heads`. `auto` splits the
-    tokens among all ranks if it can. Otherwise it gives each guidance pass to half of the ranks, if that number divides
-    `heads`. With `heads` 0 (unknown), any number of ranks is accepted.
+    Ranks can split the tokens only if `heads` is a multiple of their number. `heads=0` means that the number of heads
+    is unknown; then any number of ranks is accepted.
+
+    `auto` splits the tokens among all ranks if it can. Otherwise it tries to give each guidance pass to half of the
+    ranks. For example, with 12 heads and 8 ranks, each pass gets 4 ranks.
     """
 
     parallel: str = SEQUENCE_PARALLEL
@@ -43,8 +45,9 @@ class ParallelConfig:
         return ranks // 2 if self.divides_passes(ranks) else ranks
 
     def ranks_per_unguided_pass(self, ranks: int) -> int:
-        """Return how many ranks split an unguided step's only pass. If that is half of them, both halves compute the
-        same.
+        """Return how many ranks split the only pass of a step without guidance.
+
+        If only half of the ranks can split it, the other half computes the same pass a second time.
         """
         return ranks if self.can_split_tokens(ranks) else self.ranks_per_guided_pass(ranks)
 

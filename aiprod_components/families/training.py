@@ -1,6 +1,6 @@
 """Define `Training`, the record that tells `aiprod train` how to train an architecture.
 
-Each trainable architecture fills it in, in its own `training.py`.
+Each trainable architecture creates one such record, in a file such as `architectures/aiprod/training.py`.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -16,16 +16,16 @@ from torch import Tensor, nn
 from aiprod_components.tensors import PromptEmbeds
 from aiprod_components.values import VideoShape
 
-F = TypeVar("F")
+F = TypeVar("F")  # an architecture's subclass of `Family`
 
-LATENTS_KEY = "latents"  # the key of the video latents in the dict that `Codec.encode_clip` returns
+LATENTS_KEY = "latents"  # an encoded training clip is a dict of tensors, which has the video latents under this key
 NO_EXTRA_INPUTS: Mapping[str, Tensor] = {}  # an empty mapping, as a default argument
 ALL_NOISE_LEVELS = (0.0, 1.0)  # the whole range of noise levels
 
 
 @dataclass(frozen=True)
 class Placement:
-    """Where a network's weights are stored while it is trained."""
+    """Says where a network's weights are stored during training, and how GPU memory is saved."""
 
     device: torch.device
     checkpointing: bool = False  # activation checkpointing: blocks are recomputed in the backward pass
@@ -34,7 +34,10 @@ class Placement:
 
 
 class TrainedNetwork(Protocol):
-    """A denoiser in training. `blocks` are its repeated parts, which have nearly all of its weights."""
+    """A denoiser, as the training loop uses it.
+
+    `module` is the whole network. `blocks` are its repeated parts, which have nearly all of its weights.
+    """
 
     module: nn.Module
     blocks: Sequence[nn.Module]
@@ -50,12 +53,13 @@ class TrainedNetwork(Protocol):
         sound: Float[Tensor, "B L C"] | None = None,
         extra_inputs: Mapping[str, Tensor] = NO_EXTRA_INPUTS,
     ) -> Float[Tensor, "B N C"]:
-        """Return the predicted velocity of each token of `noisy`, whose noise levels are `levels`.
+        """Return the predicted velocity of each token of the latents `noisy`. N is the number of tokens.
 
+        - `levels`: the noise level at each position of `noisy`.
         - `reference`: the clean latents of a reference video, for which nothing is predicted.
-        - `sound`: noisy audio tokens, whose noise level is the highest in their clip's `levels`. In the result, their
-          velocities follow those of the video tokens.
-        - `extra_inputs`: what `Codec.encode_clip` returned besides the latents, such as image embeddings.
+        - `sound`: L noisy audio tokens for each clip. The audio has the highest noise level that `levels` has for
+          the clip. In the result, the audio tokens come after the video tokens.
+        - `extra_inputs`: the other tensors of the encoded clips, such as image embeddings (see `Codec` below).
         """
         ...
 

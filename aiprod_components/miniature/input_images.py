@@ -1,7 +1,7 @@
 """Warn if an uploaded image or video is unlike the miniature demo model's training data.
 
-The model knows only coloured shapes on a few backgrounds, so the check counts the pixels of those colours. It does not
-import torch.
+The model knows only coloured shapes on a few backgrounds. So the check counts how many of an upload's pixels have the
+colours of those shapes and backgrounds. This module does not import torch.
 """
 
 from collections.abc import Callable, Iterable
@@ -17,14 +17,18 @@ from aiprod_components.miniature.advice import MODEL_FOR_FOOTAGE, MODEL_FOR_SCEN
 from aiprod_components.miniature.palette import BACKGROUNDS, COLOURS, lighter
 from aiprod_components.values import Footage, InputImage, Upload
 
-SIDE = 64  # uploads are checked at this size in pixels, which still shows the dots of a pattern
-MAX_COLOUR_DISTANCE = 24.0  # max distance in 8-bit levels at which a pixel has a known colour; JPEG shifts colours by about 10
+SIDE = 64  # uploads are resized to SIDE x SIDE pixels for the check; a dotted background is still visible at that size
+# A pixel has a known colour if its RGB distance from that colour is less than this, on a scale of 0 to 255 per channel.
+# JPEG compression shifts colours by about 10.
+MAX_COLOUR_DISTANCE = 24.0
 MIN_BACKGROUND_FRACTION = 0.5  # min fraction of an upload's pixels that have a known background colour
 MAX_UNKNOWN_FRACTION = 0.3  # max fraction of pixels with unknown colours; edges always have some
-MIN_TONE_FRACTION = 0.08  # a background is patterned if its dark and its light tone each cover this fraction of the pixels
+# A pattern, such as stripes, is drawn in a dark and a light tone of the background's colour.
+# A background counts as patterned if each tone covers at least this fraction of the pixels.
+MIN_TONE_FRACTION = 0.08
 CHECKED_FRAMES = 3  # a video is checked in several frames, since its very first frame may be black
 CHECKED_SECONDS = 2.0  # those frames are spread over this many seconds at its start
-MAX_CACHED = 1000  # max entries of `_verdicts`
+MAX_CACHED = 1000  # max number of uploads whose check results are cached
 WHAT_IT_DRAWS = f"This demo model draws coloured shapes on a ground of {one_of(BACKGROUNDS)}"
 IMAGE_WARNING = (
     f"{WHAT_IT_DRAWS}; photos need {recommend_model(MODEL_FOR_SCENES)}. It cannot continue an image of anything else, which will fall apart"
@@ -39,7 +43,9 @@ class _Verdict(NamedTuple):
     is_plain: bool  # and its background has no pattern
 
 
-_verdicts: dict[str, _Verdict] = {}  # cached by the upload's digest, since the playground plans again whenever a field changes
+# The results of checks, by the upload's digest. They are cached because the playground sends the same upload for
+# planning again whenever the user changes a field.
+_verdicts: dict[str, _Verdict] = {}
 
 
 def warn_of_images(images: Iterable[InputImage]) -> str | None:
@@ -57,7 +63,8 @@ def warn_of_footage(footage: Footage) -> str | None:
 
     def read() -> UInt8[np.ndarray, "T H W 3"]:
         seconds = min(probe_footage(footage).seconds, CHECKED_SECONDS)
-        return read_footage(footage, num_frames=CHECKED_FRAMES, height=SIDE, width=SIDE, frame_rate=CHECKED_FRAMES / seconds)[0]
+        batch = read_footage(footage, num_frames=CHECKED_FRAMES, height=SIDE, width=SIDE, frame_rate=CHECKED_FRAMES / seconds)
+        return batch[0]
 
     try:
         return None if _inspect(footage, read).is_known else FOOTAGE_WARNING

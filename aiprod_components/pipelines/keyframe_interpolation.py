@@ -1,6 +1,6 @@
 """Define the pipeline `keyframe_interpolation`, which generates the video between given images.
 
-Each image has a frame number, and conditions both stages.
+Each image has a frame number. The images are conditioning for both stage 1 and stage 2.
 """
 
 import math
@@ -28,7 +28,7 @@ MAX_KEYFRAMES = 16
 
 
 class KeyframeInterpolation(Upscaled, GuidedVideo, frozen=True):
-    """Images and text to video, in two stages: given frames show the images, the model fills in the rest."""
+    """Images and text to video, in two stages: each image appears at a given frame, and the model fills in the rest."""
 
     pipeline: Literal["keyframe_interpolation"] = "keyframe_interpolation"
     keyframes: tuple[Keyframe, ...] = Field(
@@ -36,8 +36,8 @@ class KeyframeInterpolation(Upscaled, GuidedVideo, frozen=True):
     )
 
     def cropped_uploads(self) -> MediaByField:
-        """Return the images that are cropped to the video's frame: the first frame, then the keyframes in order."""
-        in_order = sorted(enumerate(self.keyframes), key=lambda each: each[1].frame)
+        """Return the images that are cropped to the video's size, by field: the first frame, then the keyframes in order."""
+        in_order = sorted(enumerate(self.keyframes), key=lambda each: each[1].frame)  # (index in the request, keyframe)
         keyframes = {f"keyframes.{index}": keyframe.picture for index, keyframe in in_order}
         return {**super().cropped_uploads(), **keyframes}
 
@@ -48,6 +48,7 @@ class KeyframeInterpolation(Upscaled, GuidedVideo, frozen=True):
     def check(self, family: Family) -> None:
         """Raise InvalidRequestError for a keyframe beyond the video's end, or for two images for one frame."""
         super().check(family)
+        # The request's field `image` is an image for frame 0.
         numbers = [keyframe.frame for keyframe in self.keyframes] + ([0] if self.image is not None else [])
         for number in numbers:
             if number >= self.num_frames:
@@ -59,6 +60,7 @@ class KeyframeInterpolation(Upscaled, GuidedVideo, frozen=True):
                 raise InvalidRequestError(f"keyframes: two images are for frame {number}; give each its own frame", field="keyframes")
 
     def record(self, steps: PlanBuilder, family: Family) -> None:
+        """Add the calls of stage 1 and stage 2 to the plan. In both stages, `_condition` adds the keyframes."""
         condition = partial(self._condition, antialias=family.antialiases_keyframes)
         stage1 = Stage1(self.sampling_of(family, is_draft=True), self.loras_of("denoiser", family), condition)
         ChunkRecorder(self, steps, family).two_stages(stage1, upscale=self.upscale, condition_refiner=condition)

@@ -1,8 +1,11 @@
 """Move keep-alive connections off a Kubernetes pod that is about to end, without cutting a call.
 
-A Service routes only new connections, and Serve kills its proxy with the connections still open. So clients are told to
-reconnect: by `Connection: close` in HTTP, and by GOAWAY in gRPC. k8s/drain.sh and the supervisor signal when, by
-creating two files.
+A Kubernetes Service routes only new connections, so existing connections stay on the old pod. Serve would then kill its
+proxy while they are still open. To prevent that, this module tells clients to reconnect: with `Connection: close` in
+HTTP, and with a GOAWAY frame in gRPC.
+
+Two marker files say when to do so. `k8s/drain.sh` creates them when a pod is drained, and the supervisor of upgrades
+(`aiprod/kubernetes/supervisor/`) creates them when the Service has moved to a new cluster.
 """
 
 import asyncio
@@ -14,10 +17,10 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 POD_ENDING_FILE = Path("/tmp/aiprod-ending")  # exists once the pod is about to end; it may still get new connections
 POD_UNLISTED_FILE = Path("/tmp/aiprod-unlisted")  # exists once the Service sends the pod no new connections
-POLL_SECONDS = 1.0
+POLL_SECONDS = 1.0  # how often to look for POD_UNLISTED_FILE
 GRPC_GRACE_SECONDS = 24 * 3600.0  # grace period for open gRPC calls; in practice, the pod ends first
 
-_watchers: set[asyncio.Task[None]] = set()  # the event loop holds its tasks only weakly
+_watchers: set[asyncio.Task[None]] = set()  # references to the polling tasks, which could otherwise be garbage-collected
 
 
 def is_in_pod() -> bool:
@@ -25,7 +28,7 @@ def is_in_pod() -> bool:
 
 
 def is_behind_haproxy() -> bool:
-    """Return whether HAProxy replaces Serve's proxy. The HTTP and gRPC servers are then the ingresses' own."""
+    """Return whether HAProxy replaces Serve's proxy. In that case, each ingress replica runs its own HTTP and gRPC server."""
     return os.environ.get("RAY_SERVE_ENABLE_HA_PROXY") == "1"
 
 

@@ -1,7 +1,9 @@
-"""Support reverse proxies: build URLs with the address that clients use, and handle its path prefix.
+"""Support reverse proxies: build URLs with the server's public address, and handle a path prefix in that address.
 
-That address is the setting `public_url`, or else comes from the proxy's `Forwarded` or `X-Forwarded-*` headers. Any client
-can forge these headers. So they affect only the URLs in the response to that client, and never grant access.
+For example, clients may reach the server at https://example.com/video, whose prefix is /video.
+The public address is the setting `public_url`. Without that setting, it comes from the proxy's `Forwarded` or
+`X-Forwarded-*` headers. Any client can forge these headers. So they affect only the URLs in the response to that
+client, and never grant access.
 """
 
 import re
@@ -20,7 +22,7 @@ FORWARDED_PATTERNS = {"proto": re.compile("https?"), "host": re.compile(HOST_PAT
 
 
 class PathPrefix:
-    """Makes the public URL's path prefix a request's `root_path` (ASGI middleware)."""
+    """Sets each request's `root_path` to the path prefix of the public address (ASGI middleware)."""
 
     def __init__(self, app: ASGIApp, public_url: str | None) -> None:
         self._app = app
@@ -31,11 +33,12 @@ class PathPrefix:
             await self._app(scope, receive, send)
             return
         prefix, path = self._split(scope)
+        # In ASGI, `path` includes `root_path`. So the prefix is put in front, even if the proxy has stripped it.
         scope = {**scope, "root_path": prefix, "path": prefix + path, PUBLIC_URL: self._public_url}
         await self._app(scope, receive, send)
 
     def _split(self, scope: Scope) -> tuple[str, str]:
-        """Return the prefix, and the path below it."""
+        """Return the prefix and the rest of the path, such as ("/video", "/v1/models")."""
         path = path_without_prefix(scope)
         if self._public_url is None:
             return _forwarded(Headers(scope=scope), "prefix") or scope.get("root_path", ""), path
@@ -46,7 +49,9 @@ class PathPrefix:
 
 
 class SlashRedirects:
-    """Redirects to remove a path's trailing slashes, or to add a slash to the bare prefix (ASGI middleware).
+    """Corrects trailing slashes by redirects (ASGI middleware).
+
+    /v1/models/ is redirected to /v1/models. A path that is only the prefix, such as /video, is redirected to /video/.
 
     The redirects are relative. FastAPI's own redirects are absolute, and would name the host behind the proxy.
     """

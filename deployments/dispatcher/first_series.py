@@ -20,20 +20,24 @@ Series = tuple[Metric, dict[str, str]]  # a metric, and a value for each of its 
 
 
 def _failure_codes() -> set[str]:
-    """Return the error codes that a job can fail with: the codes of bad requests and transient errors, and their subclasses."""
-    transient = [kind for kind, failure in FAILURES.items() if failure is not Failure.PERMANENT]
+    """Return the error codes that a job can fail with.
+
+    They are two general codes, and the codes of all error classes for bad requests and for transient errors.
+    """
+    transient = [error_class for error_class, failure in FAILURES.items() if failure is not Failure.PERMANENT]
     codes = {errors.AiprodError.code, "worker_lost"}
-    kinds = [errors.InvalidRequestError, *transient]
-    while kinds:
-        kind = kinds.pop()
-        if issubclass(kind, errors.AiprodError):
-            codes.add(kind.code)
-            kinds += kind.__subclasses__()
+    to_visit = [errors.InvalidRequestError, *transient]
+    while to_visit:
+        error_class = to_visit.pop()
+        if issubclass(error_class, errors.AiprodError):
+            codes.add(error_class.code)
+            to_visit += error_class.__subclasses__()
     return codes
 
 
 # For each metric, the values of its labels other than family, pipeline and stage.
-# Each dict stands for all combinations of its values. Values from different dicts never occur together.
+# Each dict stands for all combinations of its values. A metric has several dicts if not all combinations can occur:
+# for example, only a failed job has a `reason`.
 LABEL_VALUES: Mapping[Metric, Sequence[Mapping[str, Collection[str]]]] = {
     metric_table.JOBS_ENDED: [
         {"status": (COMPLETED, CANCELLED), "reason": ("",)},

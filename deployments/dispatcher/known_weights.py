@@ -1,14 +1,15 @@
 """Track which weights a family's stages have loaded, so that a dispatcher plans its next jobs for those weights.
 
-A dispatcher combines three sources, because each can be wrong:
+A plan depends on the fingerprints of the weights, which change when a rollout brings new weights.
+The dispatcher learns the fingerprints from three sources, because each source can be wrong:
 
-1. It asks one replica for the family's fingerprint, which also shows that the family responds.
-2. It reads the fingerprints that stages publish in Ray's key-value store. During a rollout, old and new replicas overwrite
-   each other's entry.
+1. The dispatcher asks one replica for the family's fingerprint. A response also shows that the family is up.
+2. Each stage publishes its fingerprint in Ray's key-value store. During a rollout, old and new replicas overwrite
+   each other's entry, so the entry may describe only some of the replicas.
 3. A stage refuses a call that was planned for other weights, and names its own fingerprint in the error. That fingerprint
    overrides source 2 until the stage publishes something new, or for REFUSAL_SECONDS at most.
 
-Only the second source needs Ray's head. While the head is down, the last value is used.
+Only source 2 needs Ray's head. While the head is down, the entries that were read last are used.
 """
 
 import time
@@ -43,6 +44,7 @@ class KnownWeights:
         self._family = family
         self._fingerprint = ""  # source 1
         self._asked_at = LONG_AGO  # when a replica was last asked for that fingerprint
+        # Reads source 2 from Ray's head. `unknown` is the value until the head has answered for the first time.
         self._head = CachedHeadQuery(partial(cluster.fetch_weights, family, tuple(stages)), unknown=dict[str, StageWeights]())
         self._published: dict[str, StageWeights] = {}  # source 2, by stage
         self._refused: dict[str, tuple[float, str]] = {}  # source 3, by stage: the time of the refusal, and the fingerprint

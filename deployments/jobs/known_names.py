@@ -1,4 +1,7 @@
-"""Look up the tenants, keys, end users, models and error codes that the database has any record of."""
+"""Look up the tenants, keys, end users, models and error codes that the database has any record of.
+
+Callers use this to tell a misspelt name from a real one, for example before they erase a tenant.
+"""
 
 from typing import Literal
 
@@ -21,7 +24,10 @@ COLUMNS: dict[Kind, tuple[Column[str], ...]] = {
 
 
 class KnownNames:
-    """Searches the records of `tenant`, or of all tenants if it is None. A query can be slow: it may scan all usage records."""
+    """Searches the records of one tenant, or of all tenants if `tenant` is None.
+
+    A search can be slow, because it may scan all usage records.
+    """
 
     def __init__(self, database: Database, tenant: str | None = None) -> None:
         self._database = database
@@ -33,9 +39,11 @@ class KnownNames:
             return any(connection.scalar(query.limit(1)) is not None for query in queries)
 
     def read(self, kind: Kind) -> set[str]:
+        """Return all names of one kind, such as the names of all tenants."""
         queries = (select(column).where(column.is_not(None), self._is_own(column)) for column in COLUMNS[kind])
         with self._database.read() as connection:
             return {name for query in queries for name in connection.scalars(query.distinct())}
 
     def _is_own(self, column: Column[str]) -> ColumnElement[bool]:
+        """Return the SQL condition that limits the column's table to the tenant's rows, if a tenant was given."""
         return true() if self._tenant is None else column.table.c.tenant == self._tenant

@@ -1,4 +1,7 @@
-"""Score a text or an image for moderation, with a classifier in this process or a server that has OpenAI's moderations API."""
+"""Score a text or an image for moderation.
+
+The scores come either from a classifier in this process, or from a server that implements OpenAI's moderations API.
+"""
 
 import asyncio
 import base64
@@ -25,9 +28,11 @@ log = logger(__name__)
 
 Item = str | Image.Image
 
-# A classifier counts as hung after this many times `timeout_s`. That is generous, since it may share its cores or GPU with stages.
+# A classifier counts as hung when it takes this many times as long as the setting `timeout_s`.
+# The factor is large because the classifier may share its cores or its GPU with stages.
 HUNG_TIMEOUT_FACTOR = 10
-NO_CREDIT = b"insufficient_quota"  # OpenAI's code for a 429 that waiting does not fix
+# OpenAI's error code for an account without credit. It comes with HTTP status 429, but waiting does not help.
+NO_CREDIT = b"insufficient_quota"
 
 
 class Scores(BaseModel, strict=True):

@@ -33,8 +33,9 @@ R = TypeVar("R")
 
 COLUMNS = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())  # the layout of the progress bar
 
-data = group("data", help="Prepare clips for training: divide, caption and check them.")
+data = group("data", help="Prepare clips for training: split, caption and check them.")
 
+# The command-line parameters that several commands share.
 Source = Annotated[
     Path,
     typer.Argument(
@@ -46,7 +47,7 @@ Model = Annotated[str, typer.Option(help="The model that the clips are for: a na
 
 @contextmanager
 def counted(what: str, total: int) -> Iterator[Callable[[int], None]]:
-    """Show a progress bar with the remaining time. Yield a function that sets how many items are done."""
+    """Show a progress bar with the label `what` and the remaining time. Yield a function that sets how many items are done."""
     with Progress(*COLUMNS, console=err) as bars:
         bar = bars.add_task(what, total=total)
         yield lambda done: bars.update(bar, completed=done)

@@ -21,14 +21,15 @@ PROBE_SECONDS = 5.0  # the timeout for checking whether a server is running
 def choose_server(option: str | None) -> str | None:
     """Return the URL of the server to use, or None if no server is named and none runs on this machine.
 
-    `option` is the value of --server. The server need not be ready, because it queues jobs even while it replaces a replica.
-    Raises AiprodClientError if a named server cannot be reached.
+    `option` is the value of --server. A server is used even if it says that it is not ready, because it still queues
+    jobs, for example while it replaces a replica.
+    Raises AiprodClientError if the server that --server or AIPROD_SERVER names cannot be reached.
     """
     named = option or os.environ.get("AIPROD_SERVER")
     server = named or connection.DEFAULT_SERVER
     try:
         response = _probe(server)
-    except httpx2.TimeoutException:
+    except httpx2.TimeoutException:  # the connection was not refused, so assume a busy server
         err.say(f"the server at {server} has not answered in {PROBE_SECONDS:g} s; waiting for it")
         return server
     except httpx2.HTTPError as error:
@@ -53,7 +54,7 @@ def _may_be_aiprod(response: httpx2.Response) -> bool:
     A 5xx status counts as AIPROD, because Serve's proxy sends it while the API is down.
     """
     with suppress(ValueError, TypeError):
-        if "applications" in response.json():
+        if "applications" in response.json():  # AIPROD's response lists its Serve applications
             return True
     return response.is_server_error
 

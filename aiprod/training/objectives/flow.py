@@ -1,13 +1,20 @@
 """Train the denoiser, the refiner, and control and camera LoRAs by flow matching: predict the velocity of noised latents.
 
-This is rectified flow with logit-normal noise levels (Esser et al. 2024). The same training teaches conditioning on
-frames. Some clips get their first latent frame without noise or with less noise, and some their first few frames, as
-in video extension. Some batches get keyframes as extra tokens. Frames without noise are not in the loss.
+This is rectified flow with logit-normal noise levels (Esser et al. 2024).
 
-A refiner starts from a noised draft (the upsampled result of stage 1): x = (1 - s) * draft + s * noise, where s is
-its first sigma. Rectified flow from the true latents reaches the same x if its noise is
-noise + (1 - s) / s * (draft - true). Trained with that noise, the refiner learns to remove the draft's errors.
-Trained on plainly noised true latents, it would keep them.
+The same training teaches the network to use given frames as conditioning:
+- In some clips, the first latent frame has no noise, or less noise than the others (image-to-video).
+- In some clips, the first few latent frames have no noise (video extension).
+- Some batches get keyframes as extra tokens.
+Frames without noise do not count in the loss.
+
+At inference, a refiner starts from a noised draft (the upsampled result of stage 1):
+    x = (1 - s) * draft + s * noise
+Here s is the refiner's "first sigma", the noise level at which it starts. The same x results from noising the true
+latents, if the noise is replaced by:
+    noise + (1 - s) / s * (draft - true)
+Training uses that noise, so the refiner learns to remove the draft's errors. With ordinary noise, the refiner would
+learn to keep them.
 """
 
 import random
@@ -48,8 +55,9 @@ from aiprod_components.models.checkpoint import load_model, save_model
 
 MAX_GIVEN_LATENT_FRAMES = 4  # max number of latent frames that are given at the start of a clip
 MAX_KEYFRAMES = 3  # max number of keyframes per clip
-UNIFORM_WEIGHTING = Stress()  # the default loss weighting, which emphasizes nothing
-HELD_OUT_LEVELS = (0.6, 0.85)  # noise levels of the validation loss; a refiner's are scaled by its highest first sigma
+UNIFORM_WEIGHTING = Stress()  # a `Stress` says what the loss emphasizes, such as motion; this default emphasizes nothing
+# The noise levels at which the validation loss is computed. For a refiner, they are multiplied by `Drafts.highest`.
+HELD_OUT_LEVELS = (0.6, 0.85)
 
 PerClip = Float[Tensor, "B 1 1 1 1"]  # one value per clip
 
@@ -74,14 +82,18 @@ class Drafts(Strict):
 
 
 class Control(Factors):
-    """Configures an in-context LoRA, which learns to follow a control video while the network stays frozen."""
+    """Configures an in-context LoRA, which learns to follow a control video while the network stays frozen.
 
-    name: str  # the control, such as depth; with several, such as flow+tracks, the clips alternate among them
-    downscale: PositiveInt = 1  # factor by which the reference is smaller than the clip
+    The base class `Factors` has the LoRA's rank and layers.
+    """
+
+    name: str  # the kind of control video, such as depth; with several kinds, such as flow+tracks, clips alternate among them
+    downscale: PositiveInt = 1  # factor by which the control video is smaller than the clip
     start_from: str | None = None  # name of a LoRA to start from
-    # Fraction of the steps whose reference is noised, so that the LoRA also works at lower strengths.
+    # Fraction of the steps in which the control video is noised, so that the LoRA also works at lower strengths.
     noisy: float = Field(default=0, ge=0, le=1)
-    # Train on whole sampling runs with the distilled LoRA, not at single noise levels; see `own_steps.py`.
+    # Train on whole runs of the sampler instead of single noise levels; see `own_steps.py`.
+    # These runs take only a few steps, because the LoRA `distilled` is applied too.
     own_steps: bool = False
 
 

@@ -19,11 +19,14 @@ from aiprod_components.families.options import (
 )
 from aiprod_components.kernels.attention_backends import ATTENTION_DESCRIPTION, ATTENTIONS, check_precision
 
-# The descriptions of the options `precision` and `reference` in the config reference.
+# The user documentation of two options below.
+# `precision` is the number format of the network's blocks. In the text, `aiprod` is the full-size model, as opposed to
+# the miniature, and a GPU that "multiplies" bfloat16 has tensor cores for it.
 PRECISION_HELP = (
     "Of the blocks: float32, bfloat16 or float8. auto is bfloat16 for `aiprod` on a CUDA GPU that multiplies it, and else float32. "
     "float8 stores their weights in FP8, and computes in bfloat16 on such a GPU, and else in float32."
 )
+# `reference` turns off the optimizations that change rounding, which gives a baseline to compare results with.
 REFERENCE_HELP = "Compute without fused kernels and shared noise levels, in fixed VAE tiles, and take precision auto as float32."
 
 
@@ -42,7 +45,8 @@ class BackboneOptions(Options):
         if self.precision not in (AUTO, "float32", "bfloat16", FLOAT8):
             raise ConfigError(f"precision {self.precision!r} is unknown to this family; it is float32, bfloat16 or float8, or auto")
         if self.compile and self.precision == FLOAT8:
-            # Compiled blocks see only fused LoRAs, and fusing a LoRA into FP8 weights would round it away.
+            # Compiled blocks can apply a LoRA only if it is fused (added) into their weights.
+            # In FP8 weights, rounding would erase that small change.
             raise ConfigError("compile and precision: float8 do not go together; leave out one of them")
         if self.attention not in (AUTO, *ATTENTIONS):
             raise ConfigError(f"attention {self.attention!r} is unknown to this family; it is {', '.join(ATTENTIONS)}, or auto")

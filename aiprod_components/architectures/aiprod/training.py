@@ -1,4 +1,4 @@
-"""Adapt the backbone of AIPROD v2 to the shared fine-tuning loop, and set its training defaults."""
+"""Adapt the backbone (the denoising network) of AIPROD v2 to the shared fine-tuning loop, and set its training defaults."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
@@ -28,11 +28,12 @@ from aiprod_components.values import VideoShape
 MINIATURE_DEFAULTS = Defaults(
     learning_rate=1e-3, batch=4, repeats_per_clip=200, min_steps=300, max_steps=2000, checkpointing=False, uses_muon=True
 )
-# The defaults for teaching the miniature a new trigger word. The word gets LoRA factors of its own, so the other factors
-# need to change little, and the learning rate is lower. `noise_spread` widens the distribution of training noise levels.
-# That matters because the prompt decides shapes and colours at levels from 0.8 to 0.99, which are otherwise rarely drawn.
+# The defaults for teaching the miniature a new trigger word.
+# - The learning rate is lower, because the word gets LoRA matrices of its own, and the rest needs to change little.
+# - `composition` shifts the training noise levels upwards, and `noise_spread` widens their distribution. The prompt
+#   decides shapes and colours at levels from 0.8 to 0.99, which would otherwise rarely be drawn.
 NEW_WORD_DEFAULTS = replace(MINIATURE_DEFAULTS, learning_rate=3e-4, rank=8, repeats_per_clip=80, composition=1.0, noise_spread=1.6)
-# Prompts without the new word, on which the model should behave as before.
+# A file of prompts without the new word. Training keeps the model's behaviour on these prompts as it was.
 ORDINARY_PROMPTS = SHIPPED_WEIGHTS.with_name("ordinary_prompts.txt")
 
 
@@ -60,6 +61,7 @@ class AiprodNetwork:
         sound: Float[Tensor, "B L C"] | None = None,
         extra_inputs: Mapping[str, Tensor] = NO_EXTRA_INPUTS,
     ) -> Float[Tensor, "B N C"]:
+        # This network is trained without audio. A recipe that asks for audio is refused before training starts.
         assert sound is None, "planning refuses audio for this network"
         tokens = tokens_of(
             noisy, levels=levels, positions=grid_positions(video, grid=self._grid), guides=self._guides(reference, video=video)

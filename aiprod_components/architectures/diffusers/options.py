@@ -10,10 +10,11 @@ from aiprod_components.errors import ConfigError
 from aiprod_components.families.division import BOTH_PARALLEL, GUIDANCE_PARALLEL, SEQUENCE_PARALLEL
 from aiprod_components.families.options import AUTO, MemorySaving
 
-# The descriptions of the options below in the config reference.
+# The user documentation of the options below.
 PARALLEL_HELP = (
     "What the ranks of a denoiser divide: sequence (the tokens), guidance (its two passes), both, or auto: the first that works."
 )
+# Wan 2.2 A14B has two transformers: one for the sampler steps at high noise, and one for those at low noise.
 SPLIT_HELP = "Serve the low-noise transformer of Wan 2.2 as the stage denoiser_2, so that each pool holds half of the weights."
 SPARSITY_HELP = (
     "For a Wan that is trained for sparse attention: the fraction of keys that it skips, instead of the published one. 0 is dense."
@@ -24,6 +25,7 @@ SPARSITY_HELP = (
 class DiffusersOptions(ComputeOptions):
     """The options of a diffusers model, in addition to those of `ComputeOptions`."""
 
+    # The allowed values of each option that takes a name.
     choices: ClassVar[dict[str, tuple[str, ...]]] = {
         **ComputeOptions.choices,
         "parallel": (AUTO, SEQUENCE_PARALLEL, GUIDANCE_PARALLEL, BOTH_PARALLEL),
@@ -39,5 +41,6 @@ class DiffusersOptions(ComputeOptions):
             raise ConfigError(f"sparsity {self.sparsity!r} is not a fraction of keys to skip; take one from 0 to below 1, such as 0.85")
 
     def savings(self) -> list[MemorySaving]:
-        """Return the changes of options that would save GPU memory. `tiling` helps only the decoder: these encoders do not tile."""
+        """Return the changes of options that would save GPU memory, each with the stages that it helps."""
+        # `tiling` helps only the VAE decoder, because the VAE encoder of a diffusers model does not work in tiles.
         return [replace(each, stages=("vae_decoder",)) if each.option == "tiling" else each for each in super().savings()]

@@ -48,21 +48,21 @@ if TYPE_CHECKING:
 
     from aiprod_components.architectures.hf.weights.conversion import Conversion
 
-# The noise levels of the distilled model's 8 steps in stage 1, and of the 3 steps of stage 2.
+# The noise levels of the distilled model's 8 steps in stage 1, and of the 3 steps of stage 2. Each list ends with 0.
 DISTILLED_SIGMAS = (1.0, 0.99375, 0.9875, 0.98125, 0.975, 0.909375, 0.725, 0.421875, 0.0)
 REFINEMENT_SIGMAS = (0.909375, 0.725, 0.421875, 0.0)
-DRAFT_SHIFT = 2.05  # the flow shift of stage 1 for the guided (not distilled) model, at every video size
+DRAFT_SHIFT = 2.05  # the shift of stage 1's noise schedule for the guided (not distilled) model; the same at every video size
 MAX_TOKENS = 1024  # every prompt is padded or cut to this length
 AUDIO_RATE = 25.0  # audio latents per second
-# The connectors turn the text encoder's states into embeddings. This is their fraction of that stage's weights.
+# The next three values are the fraction of a stage's weights that stays on the GPU when the stage is offloaded to RAM.
+# In the stage `text_encoder`, the "connectors" stay: the networks that turn the language model's states into embeddings.
 CONNECTOR_FRACTION = 0.21
-CONNECTOR_FRACTION_2_0 = 0.11  # the same for version 2.0
-OFFLOADED_GPU_FRACTION = 0.065  # fraction of an offloaded transformer on the GPU: two blocks, and the layers outside the blocks
+CONNECTOR_FRACTION_2_0 = 0.11  # the same for LTX-2 version 2.0
+OFFLOADED_GPU_FRACTION = 0.065  # in a transformer, two blocks and all layers outside the blocks are on the GPU
 
-USED_SUBMODULE = "language_model"  # the only submodule of the text encoder that is used; the others read images and audio
+USED_SUBMODULE = "language_model"  # only this submodule of the text encoder is used; the other submodules read images and audio
 
-DISTILLED_VARIANT = "distilled"  # the value of the option `variant` for the few-step model
-DISTILLED_LORA_NAME = "distilled"  # the name of the LoRA that makes a guided transformer refine in a few steps
+DISTILLED_LORA_NAME = "distilled"  # the name of the LoRA with which the guided model runs stage 2 in a few steps
 UPSAMPLER_FOLDER = "latent_upsampler"  # the folder of the spatial upsampler
 DEFAULT_VERSION = "2.3"  # assumed for a folder that is not on this machine, unless its name says otherwise
 # The folder of each network, by the name that pipelines use for it.

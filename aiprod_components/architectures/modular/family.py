@@ -1,7 +1,8 @@
-"""Describe the family of a modular pipeline: one workflow of one model in `kinds.py`, with its limits and its networks.
+"""Define the family of a model that runs as one of diffusers' modular pipelines, with its limits and its networks.
 
-A workflow is one way to serve a model, with its own transformer. For example, MiniMax-H3 has one for first and last
-frames, and one for references.
+`kinds.py` lists these models. A model has one or more workflows: ways to serve it, each with its own transformer.
+For example, MiniMax-H3 has a workflow that takes first and last frames, and a workflow that takes reference media.
+A family serves exactly one workflow.
 """
 
 import math
@@ -47,7 +48,7 @@ UNSUPPORTED_FIELDS = {
     **dict.fromkeys(("reference_video", "mask", "mask_video", "show_masked"), "does not edit a video; leave it out"),
     "image_strength": "keeps the image as it is; leave it out",
 }
-TEXT_PARTS = ("text_encoder", "tokenizer")  # the parts that the option `text_model` supplies
+TEXT_PARTS = ("text_encoder", "tokenizer")  # the subfolders of a model that the option `text_model` can supply from elsewhere
 FLOAT32_NETWORKS = ("audio_vae", "vocoder")  # the networks that compute in FP32 at every precision
 
 
@@ -55,9 +56,11 @@ FLOAT32_NETWORKS = ("audio_vae", "vocoder")  # the networks that compute in FP32
 class ModularFamily(FolderFamily):
     """A model that is served by a modular pipeline.
 
-    `kind` is the model's row in `kinds.py`. `settings` are the numeric entries of the folder's index file, which the
-    pipeline reads as its config. `text_folder` is the folder of the option `text_model`, and `text_hub` its
-    repository if it is on the hub. A `sparsity` of 0 means dense attention.
+    - `kind` is the model's row in the table of `kinds.py`.
+    - `settings` are the numeric entries of the model folder's JSON index. The pipeline gets them as its config.
+    - `text_folder` holds the text encoder and the tokenizer, if the option `text_model` supplies them.
+    - `text_hub` is the Hugging Face repository that `text_folder` comes from, if any.
+    - `sparsity` is the fraction of the video's keys that attention skips; 0 means dense attention.
     """
 
     architecture = ARCHITECTURE

@@ -1,4 +1,7 @@
-"""Read the rows of a table in JSON: a list, JSON lines, or one object that holds the rows."""
+"""Read a user's table, such as a list of prompts or training clips, from JSON.
+
+The file may be a JSON list, JSON lines, or one object that holds the rows.
+"""
 
 import json
 import re
@@ -13,24 +16,27 @@ from aiprod_components.files.tables.records import Columns, Record, Table, find_
 BETWEEN_VALUES = re.compile(r"([\s,]+|(#|//|```).*)*+")
 # The start of an object or a list; a CSV line such as `[intro] a cat` does not match.
 JSON_START = re.compile(r"""{|\[\s*([][{"\d]|//|#)""")
-JSON_LINES_START = re.compile(r"{.*\S")  # a pretty-printed object, by contrast, has its first brace alone on a line
+# Matches a first line that has more text after its "{". A pretty-printed object has that brace alone on its line.
+JSON_LINES_START = re.compile(r"{.*\S")
 
-KeyedRows = list[tuple[str, Any]]  # (key, row); the key is empty unless the rows are the values of an object
+KeyedRows = list[tuple[str, Any]]  # (key, row) pairs, as from {"intro": ROW}; the rows of a JSON list have the key ""
 
 
 class _RepeatedNameError(ValueError):
-    """A JSON object has two values for one name. Python would drop the first, which may be a whole row."""
+    """A JSON object has two values for one key. `json` would silently drop the first value, which may be a whole row."""
 
 
 def _as_object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     """Build a dict from a JSON object's pairs. Raises _RepeatedNameError if a key has two different values."""
-    found: dict[str, Any] = {}
+    result: dict[str, Any] = {}
     for name, value in pairs:
-        if found.setdefault(name, value) is not value and found[name] != value:
+        # `is not` comes first because NaN is unequal to itself, and would look like a second value.
+        if result.setdefault(name, value) is not value and result[name] != value:
             raise _RepeatedNameError(f"has the key {shown(name)} twice; give each value its own")
-    return found
+    return result
 
 
+# `strict=False` allows literal tabs and line breaks inside strings.
 JSON_DECODER = json.JSONDecoder(strict=False, object_pairs_hook=_as_object)
 
 

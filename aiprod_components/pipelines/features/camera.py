@@ -1,4 +1,8 @@
-"""Choose the LoRA that moves the camera, from the request's field `camera` or from phrases in the prompt."""
+"""Choose the LoRA that moves the camera, from the request's field `camera` or from phrases in the prompt.
+
+For example, "dolly in" in a prompt selects the LoRA for that move, and "no dolly in" does not.
+The patterns below are matched against a normalized prompt, which is in lower case and has spaces around each word.
+"""
 
 import re
 from collections.abc import Iterator, Sequence
@@ -12,13 +16,14 @@ from aiprod_components.lora.description import LoraFile
 
 CAMERAS = ("auto", "none", *CAMERA_MOVES)  # the values of the field `camera`
 STATIC = "static"  # the "move" of a camera that stands still
-# Punctuation that ends a sentence or a clause, in several scripts. A negation reaches only as far as its clause.
+# Punctuation that ends a sentence or a clause, in several scripts. A negation usually applies only to its own clause.
 SENTENCE_END = re.compile(r"[.!?;。؟।]")
 CLAUSE_END = re.compile(r"[,、،]| but ")
-# Words that indicate a list, in which a negation carries on past a comma: "no pan, tilt or dolly in".
+# Words that indicate a list, such as "or" in several languages, or other camera moves. In a list, a negation also
+# applies after a comma: "no pan, tilt or dolly in".
 LIST_WORDS = re.compile(r" (n?or|oder|noch|ou|ni|или|pans?|panning|tilts?|zooms?|zooming|dolly|jib|avoid|negative|without) |或")
-# A dolly and a jib are also objects, and Dolly is a name. So a phrase that begins with one of these words counts as a
-# move only if it is clearly about the camera, or if the text after it matches `AFTER_MOVE`.
+# A dolly and a jib are also pieces of equipment, and Dolly is a name. So a phrase that begins with one of these words
+# counts as a move only if its clause mentions the camera, or if the text after the phrase matches `AFTER_MOVE`.
 AMBIGUOUS_MOVE_WORDS = (" dolly ", " jib ", " dollies ", " jibs ")
 AFTER_MOVE = re.compile(
     r"$|\W|(shots?|moves?|movement|motion|camera|on|onto|to|towards?|from|as|while|and|then|over|past|with|\w+ly"
@@ -27,7 +32,7 @@ AFTER_MOVE = re.compile(
 # Thai, Lao and Khmer, in which a space ends a clause, not a word
 SPACES_END_CLAUSES = re.compile(r"[\u0e00-\u0eff\u1780-\u17ff]")
 WORDS_AFTER = 4  # the number of words after a phrase that are searched for a negation
-ARTICLE = re.compile(r" (the|his|her|their|my|its)$")  # before "dolly" or "jib", such a word means the object
+ARTICLE = re.compile(r" (the|his|her|their|my|its)$")  # "the dolly" or "his jib" is a piece of equipment, not a move
 
 
 @dataclass(frozen=True)
@@ -49,7 +54,8 @@ class _Mention:
 
 
 def cameras_of(family: Family) -> dict[str, LoraFile]:
-    """Return the family's usable LoRA for each camera move that it has one for."""
+    """Return the family's camera LoRAs, by the move that each makes."""
+    # Leave out LoRAs that have an error (`fault`) or need a control video, and then LoRAs that depend on an unusable LoRA.
     usable = {name: lora for name, lora in family.loras.items() if lora.fault is None and lora.control is None}
     found = {lora.camera: lora for lora in usable.values() if usable.keys() >= set(lora.needs)}
     return {move: found[move] for move in CAMERA_MOVES if move in found}

@@ -56,10 +56,10 @@ class Readiness(TypedDict):
     """Says whether the server can make videos."""
 
     status: Literal["ready", "starting", "failed"]
-    applications: Annotated[dict[str, str], Field(description="Ray Serve's status of each.")]
-    unplaced: NotRequired[Annotated[dict[str, str], Field(description="Why no node can host a stage.")]]
+    applications: Annotated[dict[str, str], Field(description="The status of each Ray Serve application, by name.")]
+    unplaced: NotRequired[Annotated[dict[str, str], Field(description="The stages that no node can host, each with the reason.")]]
     warning: NotRequired[str]
-    error: NotRequired[Annotated[str, Field(description="Why it has failed, and accepts no job.")]]
+    error: NotRequired[Annotated[str, Field(description="Why the server has failed and accepts no jobs.")]]
 
 
 ANALYTICS = TypeAdapter(Analytics)

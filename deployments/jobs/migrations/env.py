@@ -1,4 +1,7 @@
-"""Apply the revisions on the connection from `migrate`. Alembic runs this file."""
+"""Apply the schema migrations of the job database.
+
+Alembic runs this file. The function `migrate` in `__init__.py` starts Alembic, and supplies the database connection.
+"""
 
 from alembic import context
 

@@ -1,4 +1,7 @@
-"""Run a replica's CPU work in a thread pool beside the compute thread, and detect work that hangs."""
+"""Run a replica's CPU work, such as encoding an mp4, in a thread pool, and detect work that hangs.
+
+These "host threads" run at the same time as the compute thread, which runs the model.
+"""
 
 import contextvars
 import threading
@@ -27,48 +30,50 @@ class HostThreads:
         self._pool = plain_threads(name, count, niceness=niceness)
         self._lock = threading.Lock()
         self._watched: dict[Future[Any], Watchdog] = {}  # all unfinished work, by its future
-        self.hung: Future[Any] | None = None  # the work that `find_hang` found hung
+        self.hung: Future[Any] | None = None  # set by `find_hang`: the future of the work that hangs
         self._refusal: str | None = None  # set by `refuse_all_work`: the error message for all further work
 
     def submit(self, work: Callable[[], T], *, waits_for_store: bool = False) -> Future[T]:
         """Run `work` in the pool, with the caller's log fields, and return its future.
 
-        Work counts as hung if it neither uses the CPU nor calls `signal_host_watchdog`. Work that `waits_for_store` is
-        exempt: only `max_step_seconds` limits it.
+        Work counts as hung if it neither uses the CPU nor calls `signal_host_watchdog`.
+        Pass `waits_for_store=True` for work that may be idle while it waits for storage. Such work counts as hung
+        only when it has run for longer than the setting `max_step_seconds`.
         """
-        answer = Future[T]()
+        future = Future[T]()
         watchdog = Watchdog()
         with self._lock:
             if self._refusal is not None:
-                fail_if_pending(answer, NotReadyError(self._refusal))
-                return answer
-            self._watched[answer] = watchdog
-        answer.add_done_callback(self._forget)
+                fail_if_pending(future, NotReadyError(self._refusal))
+                return future
+            self._watched[future] = watchdog
+        future.add_done_callback(self._forget)
 
         def run() -> None:
-            if answer.done() or not answer.set_running_or_notify_cancel():
+            # While the work was queued, it may have been refused or cancelled.
+            if future.done() or not future.set_running_or_notify_cancel():
                 return
             _watchdog.set(watchdog)
-            watchdog.beat(is_loading=waits_for_store)
+            watchdog.beat(is_loading=waits_for_store)  # starts the watch; `is_loading` allows the thread to be idle
             try:
                 result = work()
-            except Exception as error:  # noqa: BLE001 - it is raised where the answer is awaited
-                fail_if_pending(answer, error)
+            except Exception as error:  # noqa: BLE001 - it is raised where the future is awaited
+                fail_if_pending(future, error)
                 return
             with suppress(InvalidStateError):  # it was given up as hung
-                answer.set_result(result)
+                future.set_result(result)
 
         self._pool.submit(contextvars.copy_context().run, run)
-        return answer
+        return future
 
     def find_hang(self, config: StageConfig) -> str | None:
         """Return why some work counts as hung, or None. Call it regularly."""
         with self._lock:
             watched = dict(self._watched)
-        for answer, watchdog in watched.items():
+        for future, watchdog in watched.items():
             watchdog.config = config
             if reason := watchdog.find_hang():
-                self.hung = answer
+                self.hung = future
                 return reason
         return None
 
@@ -76,9 +81,9 @@ class HostThreads:
         """Answer all work with errors from now on. Only the job of hung work loses an attempt."""
         with self._lock:
             self._refusal = message
-            answers = list(self._watched)
-        for answer in answers:
-            fail_if_pending(answer, UnavailableError(message) if answer is self.hung else NotReadyError(message))
+            futures = list(self._watched)
+        for future in futures:
+            fail_if_pending(future, UnavailableError(message) if future is self.hung else NotReadyError(message))
 
     def _forget(self, answer: Future[Any]) -> None:
         with self._lock:

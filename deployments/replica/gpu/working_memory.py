@@ -1,7 +1,7 @@
 """Predict how much GPU memory a call needs in addition to the weights.
 
-The prediction is the highest peak among earlier calls of the same size, since some sampler steps (skipped or
-without guidance) need less than others.
+The prediction is the highest peak that was measured for earlier calls of the same size. The latest peak could be too
+low, because a sampler step needs less memory if it is skipped or has no guidance.
 For the first call of a size, the stage's own estimate is used.
 """
 
@@ -16,7 +16,7 @@ from deployments.telemetry.logs import logger
 log = logger(__name__)
 
 MARGIN = 1.1  # safety factor for fragmentation in the allocator
-MAX_SIZES = 1000  # the measurements are cleared when there are this many, to bound their memory
+MAX_SIZES = 1000  # the table of measurements is cleared when it has this many entries, so that it cannot grow forever
 
 
 @dataclass(frozen=True)
@@ -24,8 +24,9 @@ class WorkKey:
     """Describes a piece of work, as the key under which its memory is measured."""
 
     stage_id: str  # the stage, as FAMILY.STAGE
-    is_step: bool = False  # one sampler step, instead of a whole call or its start
-    size: Hashable = None  # the call's type and video shape; equal sizes need equal memory. None: the stage is loading
+    is_step: bool = False  # True for one sampler step; False for a whole call, or for the setup before its first step
+    # The call's type and video shape. Calls of equal size need equal memory. None means that the work loads the stage.
+    size: Hashable = None
     estimate: float | None = None  # the stage's own estimate in bytes, if it makes one
 
     @classmethod
@@ -41,11 +42,11 @@ class WorkingMemory:
     """Records the peak bytes of past work, and predicts those of new work."""
 
     def __init__(self) -> None:
-        self._measured: dict[WorkKey, int] = {}
-        self._latest = defaultdict[str, dict[bool, int]](dict)  # by stage: bytes of its last step, and of its last other work
+        self._measured: dict[WorkKey, int] = {}  # the highest peak so far, in bytes
+        self._latest = defaultdict[str, dict[bool, int]](dict)  # the latest peak in bytes, as [stage_id][is_step]
 
     def note(self, need: WorkKey, nbytes: int) -> None:
-        """Record the peak bytes that a piece of work has needed."""
+        """Record `nbytes`, the peak memory of the work that the key `need` describes."""
         if len(self._measured) >= MAX_SIZES:
             self._measured.clear()
         if need.estimate is not None and nbytes > need.estimate and need not in self._measured:

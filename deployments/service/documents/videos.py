@@ -1,7 +1,10 @@
 """Describe a job as the `Video` object that its client gets: OpenAI's object, with more fields.
 
-The API's reference is generated from these types. They are TypedDicts and not pydantic models, so that answering a poll
-needs no validation. A type named `...Line` is a part of an entry in a video's `stages`, its list of finished steps.
+The API reference is generated from these types. They are TypedDicts and not pydantic models, so that answering a
+client's poll needs no validation.
+
+A video's field `stages` lists its finished steps, each as a `StageLine`. `VerdictLine` and `LoraLine` are parts of
+such an entry.
 """
 
 import math
@@ -31,7 +34,7 @@ class JobError(TypedDict):
 
 
 class CurrentStep(TypedDict):
-    """The step that runs now: `done` of its `total` iterations are complete (0 of 0: it has just started)."""
+    """The step that runs now. `done` and `total` count its iterations; both are 0 when the step has just started."""
 
     step: str
     stage: str
@@ -46,8 +49,8 @@ class VerdictLine(TypedDict):
     """What the moderator found in one check."""
 
     flagged: bool
-    subject: Annotated[str | None, Field(description="What was refused, in words.")]
-    categories: Annotated[list[str], Field(description="The labels for which it was refused.")]
+    subject: Annotated[str | None, Field(description="Which text or frame was refused; null if nothing was.")]
+    categories: Annotated[list[str], Field(description="The moderation labels that caused the refusal.")]
     scores: Annotated[dict[str, float], Field(description="The highest score of each label, from 0 to 1.")]
     checked: Annotated[int, Field(description="Number of texts and frames that were scored.")]
 
@@ -57,7 +60,7 @@ class LoraLine(TypedDict):
 
     name: str
     scale: float
-    transformer: NotRequired[Annotated[str, Field(description="Which of two it changed: high, low or both.")]]
+    transformer: NotRequired[Annotated[str, Field(description="Which transformer the LoRA changed: high (noise), low (noise) or both.")]]
 
 
 class StageLine(TypedDict):

@@ -16,22 +16,25 @@ from deployments.service.parsing.uploads import LIST_URL_KEYS, URL_KEYS, large_m
 from deployments.service.upload_budget import ChargeBytes
 
 WEB_URL = re.compile("https?://", re.IGNORECASE)
-MAX_DOWNLOADS = 3 + MAX_KEYFRAMES  # max URLs per body
+MAX_DOWNLOADS = 3 + MAX_KEYFRAMES  # max URLs per body: enough for all keyframes and three other media
 MAX_CONCURRENT_DOWNLOADS = 4
 
 
 async def download_media(body: Body, outgoing: Outgoing, charge: ChargeBytes) -> Body:
     """Download the body's web URLs, and return the body with their contents: videos and audio as files, images as data URLs.
 
-    `charge` adds the bytes to the upload budget. Raises InvalidRequestError if the server may not fetch a URL.
+    `outgoing` does the fetching, and checks that each address is allowed. `charge` counts the downloaded bytes against
+    the process's memory limit for uploads. Raises InvalidRequestError if the server may not fetch a URL.
     """
+    # Each distinct URL is downloaded once. Its field, such as "last_frame.image_url", is named in errors.
     urls = {url: field for field, url in web_urls(body.fields)}
     if len(urls) > MAX_DOWNLOADS:
         raise InvalidRequestError(f"the body names {len(urls)} addresses, and at most {MAX_DOWNLOADS} are fetched; send files")
     if not urls:
         return body
-    # The URLs of videos and audio, by field. All other URLs are those of images.
+    # The URLs of videos and audio, by a name such as "sound". All other URLs are those of images.
     file_urls = {name: url for name, url in large_media(body.fields).items() if isinstance(url, str) and url in urls}
+    # `rpartition` turns a field such as "sound.audio_url" into the name "sound".
     image_urls = {url for field, url in web_urls(body.fields) if field.rpartition(".")[0] not in file_urls}
     slots = asyncio.Semaphore(MAX_CONCURRENT_DOWNLOADS)
 

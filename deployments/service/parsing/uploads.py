@@ -20,13 +20,14 @@ from aiprod_components.pipelines.request.field_errors import near_fields
 from aiprod_components.pipelines.request.field_types import FirstFrame, GivenAudio, Keyframe, Reference, Strength
 from deployments.service.parsing.body import Body
 
-# For each media field of a body: the key that holds its URL.
+# In a body, a medium is an object with a URL, as in "last_frame": {"image_url": "data:…"}.
+# This table gives the key of the URL for each field that holds one medium.
 URL_KEYS = {
     **dict.fromkeys(("input_reference", "last_frame", "mask"), "image_url"),
     **dict.fromkeys(("reference_video", "mask_video"), "video_url"),
     "sound": "audio_url",
 }
-# For each field that is a list of media: the key that holds its items' URLs.
+# The same for each field that holds a list of media.
 LIST_URL_KEYS = {
     "keyframes": "image_url",
     "reference_images": "image_url",
@@ -41,6 +42,7 @@ MAGIC_BYTES = re.compile(rb"\x89PNG|\xff\xd8\xff|RIFF|....ftyp|\x1a\x45\xdf\xa3|
 
 
 def _is_file_in_base64(value: str) -> bool:
+    """Return whether a string is the Base64 of a file in an accepted format. 16 characters cover the magic bytes."""
     try:
         return MAGIC_BYTES.match(base64.b64decode(value[:16], validate=True)) is not None
     except ValueError:

@@ -1,8 +1,12 @@
-"""Train the miniature's reward model on drafts (stage 1 videos) that the rule-based judge has labelled.
+"""Train the miniature's reward model, a network that scores drafts (stage 1 videos).
 
-The training steps teach the convolutions to predict the judge's measures of single frames, for which labels are
-plentiful. A whole draft has only one label. So the layer that scores a whole draft, the "verdict", is a small
-logistic regression, which is fitted after the last step.
+The labels come from the judge (`miniature/judge/`), a program that measures a clip's objects by fixed rules.
+Training has two phases:
+
+1. The training steps teach the convolutions to predict the defects of single frames, such as a wrong outline.
+   Every frame has such labels, so there are many.
+2. After the last step, the "verdict" is fitted: the layer that scores a whole draft. Each draft gives only one label
+   for that layer, so it is a small logistic regression.
 """
 
 from pathlib import Path
@@ -22,11 +26,11 @@ from aiprod_components.models.reward import CELL, STATISTICS, RewardHead, summar
 if TYPE_CHECKING:
     from aiprod.training.miniature.labelled_drafts import LabelledDrafts
 
-# The first scene seeds for training and validation. They lie above the seeds of the denoiser's training clips, and
-# below those of the quality report.
+# Each scene is generated from a seed. The training and validation scenes take consecutive seeds from these values on.
+# The denoiser's training clips use lower seeds, and the evaluation in `quality/` uses higher seeds.
 FIRST_SEED, FIRST_VALIDATION_SEED = 1_000_000, 2_000_000
 DRAFTS_PER_PROMPT = 4  # drafts per validation prompt
-# The network predicts log((defect + MIN_DEFECT) / USUAL_DEFECT) for each of a frame's defects, which range from 0 to 1.
+# The judge scores each defect of a frame from 0 to 1. The network predicts log((score + MIN_DEFECT) / USUAL_DEFECT).
 MIN_DEFECT, USUAL_DEFECT = 0.02, 0.1
 COVER_WEIGHT = 30.0  # loss weight of predicting which pixels the object covers
 
@@ -41,7 +45,9 @@ class RewardRecipe(BaseRecipe):
     validation_prompts: PositiveInt
     draft_steps: PositiveInt  # sampler steps per draft
     batch: PositiveInt  # frames per step
-    crops: tuple[PositiveInt, ...]  # sides of the crops around objects, multiples of 8; most of a frame is background
+    # The side lengths of square crops, in pixels; each must be a multiple of 8.
+    # Training uses crops around the object, because most of a frame is background.
+    crops: tuple[PositiveInt, ...]
     ridge: PositiveFloat  # L2 penalty on the weights of the verdict
 
 
@@ -57,8 +63,8 @@ class RewardObjective(Objective[RewardRecipe, RewardHead]):
         super().__init__(recipe, workspace_in(output))
         self.model = RewardHead(recipe.model)
         self.drafts, self.validation = (
-            open_drafts(Path(recipe.cache), DraftSet(first, each, recipe.draft_steps), count=each * prompts, weights=output)
-            for first, each, prompts in (
+            open_drafts(Path(recipe.cache), DraftSet(seed, per_prompt, recipe.draft_steps), count=per_prompt * prompts, weights=output)
+            for seed, per_prompt, prompts in (
                 (FIRST_SEED, 1, recipe.drafts),
                 (FIRST_VALIDATION_SEED, DRAFTS_PER_PROMPT, recipe.validation_prompts),
             )

@@ -1,5 +1,6 @@
-"""Define and sample the miniature's synthetic scenes: one or two flat shapes that move over a background, seen by a camera.
+"""Define and sample the synthetic scenes on which the demo model `miniature` is trained.
 
+A scene has one or two flat shapes that move over a background, and a camera that may move too.
 Lengths are fractions of the frame's height, y points down, times are in seconds, and the frame's centre is the origin.
 """
 
@@ -19,9 +20,9 @@ ROUND_SHAPES = ("ball", "ring")  # spinning is invisible on these
 PATTERNS: tuple[str, ...] = ("plain", "stripes", "dots", "checkerboard")
 SIZES: dict[str, float] = {"small": 0.10, "big": 0.18}  # an object's radius
 SPEEDS: tuple[str, ...] = ("slowly", "quickly")
-RELATIONS: tuple[str, ...] = ("left of", "right of", "above", "below", "in front of")
+RELATIONS: tuple[str, ...] = ("left of", "right of", "above", "below", "in front of")  # between two objects
 
-# (shape, colour) pairs that training never shows; the quality report tests them.
+# (shape, colour) pairs that training never shows. The evaluation in `quality/` tests whether the model can still draw them.
 HELD_OUT_PAIRS: frozenset[tuple[str, str]] = frozenset(
     {
         ("ball", "cyan"),
@@ -44,7 +45,7 @@ class SceneObject:
     size: str
     motion: str
     speed: str
-    start: tuple[float, float]  # (x, y), from which the motion's offsets count
+    start: tuple[float, float]  # the position (x, y) to which the motion adds an offset at each time
     phase: float = 0.0  # where a bounce or an orbit begins, as a fraction of its period
 
 
