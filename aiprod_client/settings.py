@@ -1,7 +1,9 @@
 """Define the settings of a video, and convert them into the body of an HTTP request.
 
-The client needs no code of the server: the setting `more` passes any other field on. Each setting is also an option of the command
-line, whose help is the setting's line in the docstring of VideoSettings. A test checks that the server knows each setting.
+The client imports no code of the server, so it has its own list of settings. A test checks that the server knows each one.
+To send a field of the API that has no setting, put it into the dict `VideoSettings.more`.
+
+Each setting is also a command-line option. The option's help text is the setting's line in the docstring of VideoSettings.
 """
 
 import base64
@@ -17,7 +19,8 @@ Media = bytes | str | os.PathLike[str]  # the content of a file, or its path
 # Media types by a file's first bytes. This only labels the data URL; the server checks the file itself.
 _MEDIA_TYPES = {b"\x89PNG": "image/png", b"\xff\xd8\xff": "image/jpeg", b"RIFF": "image/webp", b"\x1aE\xdf\xa3": "video/webm"}
 _DEFAULT_MEDIA_TYPE = "application/octet-stream"  # the media type of all other files
-# For each setting that is a file: its field in the request body, and the key of its URL there.
+# For each setting that is a file: its field in the request body, and the key of its URL within that field.
+# For example, `image` is sent as {"input_reference": {"image_url": URL}}.
 FILES = {
     "image": ("input_reference", "image_url"),
     "last_frame": ("last_frame", "image_url"),

@@ -1,7 +1,10 @@
 """Watermark generated frames, either visibly or invisibly. `detect` finds the invisible mark.
 
-A family's `watermark` is a name from `WATERMARKS`, or `package.module:factory` for an operator's own. The decoder
-applies it to raw frames, so it is in the frames' digest and in every file made from them.
+A family's `watermark` is a name from `WATERMARKS`, or `package.module:factory` for an operator's own watermark.
+The decoder marks the raw frames. So every file that is made from the frames has the mark, and their hash covers it.
+
+The invisible mark divides a frame into small square cells, and makes each cell slightly brighter or darker.
+A key determines this pattern.
 """
 
 import hashlib
@@ -32,7 +35,7 @@ KEY_VARIABLE = "AIPROD_WATERMARK_KEY"  # the environment variable with the invis
 PUBLIC_KEY = "aiprod"  # the key that is used if that variable is not set
 PATTERN_CELLS = 64  # cells per side of the invisible pattern, which repeats over the frame
 MARK_AMPLITUDE = 2  # how much brighter or darker the mark makes a pixel, of 255
-SMALL_FRAME_SIDE = 256  # frames with a shorter side below this have cells of 2 pixels instead of 4: small frames need more cells
+SMALL_FRAME_SIDE = 256  # a cell is 4 pixels wide, but only 2 if the frame's shorter side is below this, to get enough cells
 MAX_CELL_CONTRAST = 4.0  # detection clamps each cell's contrast to this many levels of 255, so that edges in the image count little
 LUMA = (0.299, 0.587, 0.114)  # weights of red, green and blue in luminance
 
@@ -46,7 +49,10 @@ class Watermark(Protocol):
     """Changes frames between decoding and encoding, on the CPU. Several threads may call it at once."""
 
     def apply(self, frames: Pixels, *, start: int) -> Pixels:
-        """Return marked frames. The first is frame `start` of the video, so that marks do not depend on how it is cut into chunks."""
+        """Return marked frames. A video may arrive in several chunks.
+
+        `start` is the index in the video of this chunk's first frame. With it, a mark need not depend on where chunks begin.
+        """
         ...
 
 
@@ -55,12 +61,13 @@ class Visible:
 
     def apply(self, frames: Pixels, *, start: int) -> Pixels:
         height, width = frames.shape[2:4]
-        plate = _label_image(height, width)
-        rows, columns = plate.shape[:2]
+        label = _label_image(height, width)  # its channels are red, green, blue and opacity
+        rows, columns = label.shape[:2]
         bottom, right = height - _margin(height, width), width - _margin(height, width)
         marked = frames.clone()
         corner = marked[:, :, bottom - rows : bottom, right - columns : right]
-        corner.copy_(torch.lerp(corner.float(), plate[..., :3], plate[..., 3:]).round().to(torch.uint8))
+        blended = torch.lerp(corner.float(), label[..., :3], label[..., 3:])
+        corner.copy_(blended.round().to(torch.uint8))
         return marked
 
 

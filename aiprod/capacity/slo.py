@@ -22,23 +22,26 @@ class Slo:
     errors: float | None = None
 
     def violations(self, latency: Mapping[float, float], *, errors: float = 0.0) -> list[str]:
-        """Return a message for each limit that the measurements exceed. `latency` must have every quantile that has a limit."""
-        late = [
+        """Return a message for each limit that the measurements exceed.
+
+        `latency` has the measured seconds for every quantile that has a limit. `errors` is the fraction of videos that failed.
+        """
+        messages = [
             f"{quantile_name(quantile)} is {_format_above(latency[quantile], limit)} s, above {limit:g} s"
             for quantile, limit in self.latency.items()
             if not latency[quantile] <= limit  # so that NaN counts as a violation too
         ]
         if self.errors is not None and errors > self.errors:
-            late.append(f"errors are {errors:.2%}, above {self.errors:.2%}")
-        return late
+            messages.append(f"errors are {errors:.2%}, above {self.errors:.2%}")
+        return messages
 
     def check_has_latency(self) -> None:
-        """Raise InvalidRequestError if the SLO limits only errors. A simulation has no errors, so it needs a latency limit."""
+        """Raise InvalidRequestError if the SLO limits only errors. No simulated video fails, so a simulation needs a latency limit."""
         if not self.latency:
             raise InvalidRequestError("slo: the simulation has no errors; set a latency, such as p95=60s", field="slo")
 
     def describe_miss(self, errors: Sequence[str]) -> str:
-        """Return the sentence that says that this SLO does not hold. `errors` are the messages of `violations`."""
+        """Return the sentence that says that this SLO does not hold. Pass the messages from `violations` as `errors`."""
         return f"{self} does not hold: {'; '.join(errors)}"
 
     def __str__(self) -> str:

@@ -1,4 +1,4 @@
-"""Fit stage times to the measured durations of calls."""
+"""Estimate how a call's duration depends on its amount of work, from measured calls. `calibration.py` uses these fits."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -9,7 +9,7 @@ from numpy.typing import NDArray
 from aiprod.capacity.timing.times import StageTime
 
 SAME_WORK_RATIO = 1.1  # calls whose amounts of work are within this ratio are averaged into one point
-MIN_RANGE_RATIO = 1.5  # a line's intercept is fitted only if the largest amount of work exceeds the smallest by this ratio
+MIN_RANGE_RATIO = 1.5  # `fit_line` fits an intercept only if the largest amount of work is over this many times the smallest
 EPSILON = 1e-6  # durations and amounts are raised to at least this, so that logarithms and divisions work
 ROUNDS = 5  # rounds of reweighted least squares; after these the fit no longer changes
 
@@ -35,8 +35,10 @@ def fit_line(samples: Sequence[Sample]) -> tuple[float, float]:
     fitted = np.full(len(samples), seconds.mean())
     base = slope = 0.0
     for _ in range(ROUNDS):
-        # Errors are relative to the fitted value. Relative to the measured one, short durations would weigh more and pull the line down.
-        base, slope = np.linalg.lstsq(np.stack([1 / fitted, amounts / fitted], axis=1), seconds / fitted)[0]
+        # Solve base + slope * amount = seconds. To make the errors relative, divide each equation by the last round's fit.
+        # Dividing by the measured seconds instead would give short durations more weight, and pull the line down.
+        coefficients = np.stack([1 / fitted, amounts / fitted], axis=1)
+        base, slope = np.linalg.lstsq(coefficients, seconds / fitted)[0]
         fitted = np.maximum(base + slope * amounts, EPSILON)
     # A negative intercept or slope is not plausible. Fall back to a line through the origin, or to a constant.
     if base < 0:

@@ -1,4 +1,7 @@
-"""Compute the noise levels (sigmas) of all steps, which fall from 1 to 0."""
+"""Compute the noise levels (sigmas) of all steps, which fall from 1 to 0.
+
+A schedule's "shift" is added to the log-odds of each sigma. A larger shift puts more of the steps at high noise.
+"""
 
 import itertools
 import math
@@ -22,9 +25,8 @@ class Scheduler(Protocol):
 class TokenShift:
     """Gives the schedule's shift as a linear function of the number of tokens, since more tokens need more steps at high noise.
 
-    The line runs through (`few_tokens`, `few_shift`) and (`many_tokens`, `many_shift`). A shift is added to the
-    log-odds of each sigma. See Esser et al. 2024, section 5.3.2; the line through two points follows LTX-Video
-    (HaCohen et al. 2024).
+    The line runs through (`few_tokens`, `few_shift`) and (`many_tokens`, `many_shift`).
+    See Esser et al. 2024, section 5.3.2. The line through two points follows LTX-Video (HaCohen et al. 2024).
     """
 
     few_tokens: int
@@ -38,17 +40,20 @@ class TokenShift:
 
 
 def shifted_flow(num_inference_steps: int, *, shift: float) -> tuple[float, ...]:
-    """Return sigma = 1 / (1 + (1/t - 1) e^-shift) for evenly spaced times t from 1 down, and a final 0. This shifts t's log-odds."""
+    """Return evenly spaced times t, from 1 downwards, with `shift` added to their log-odds. The last sigma is 0.
+
+    As a formula, sigma = 1 / (1 + (1/t - 1) e^-shift).
+    """
     times = [1 - step / num_inference_steps for step in range(num_inference_steps)]
     return (*(1 / (1 + (1 / t - 1) * math.exp(-shift)) for t in times), 0.0)
 
 
 def stretched_flow(num_inference_steps: int, *, shift: float, last: float = 0.1) -> tuple[float, ...]:
-    """Stretch `shifted_flow` so that it falls from 1 to `last`, and then to 0 (LTX-Video, HaCohen et al. 2024).
+    """Stretch the sigmas of `shifted_flow`, so that the last sigma before 0 equals `last` (LTX-Video, HaCohen et al. 2024).
 
     This is computed in float32 and in the same order as in diffusers, so that the results are equal bit for bit. At
-    the large shifts of very large videos, float32 rounds the sigmas to 1, and stretching would divide by zero. An
-    equivalent formula is used there.
+    the large shifts of very large videos, float32 rounds the sigmas to 1, and stretching would divide by zero.
+    In that case, an equivalent formula in float64 is used.
     """
     if num_inference_steps == 1:
         return (1.0, 0.0)  # nothing to stretch

@@ -1,4 +1,7 @@
-"""List the camera moves that LoRAs can make, and find the phrases in a prompt that ask for them."""
+"""List the camera moves that LoRAs can make, and find the phrases in a prompt that ask for them.
+
+A prompt with such a phrase can select the LoRA of that move (see `pipelines/features/camera.py`).
+"""
 
 import re
 import unicodedata
@@ -7,8 +10,7 @@ from functools import cache
 
 from aiprod_components.models.text.video_vocabulary import terms
 
-# Each camera move, with the id of its entry in `video_vocabulary.toml`, which lists the phrases that describe the
-# move.
+# Maps each camera move to the id of its entry in `video_vocabulary.toml`. That entry lists the phrases for the move.
 CAMERA_MOVES = {"dolly_in": 9, "dolly_out": 10, "dolly_left": 11, "dolly_right": 12, "jib_up": 21, "jib_down": 22, "static": 37}
 AMBIGUOUS_VERBS = ("push", "pull")  # verbs that need not mean the camera: "she pulls back the curtain"
 
@@ -27,8 +29,8 @@ def usual_phrases(move: str) -> list[str]:
 def normalize_phrases(phrases: Iterable[str]) -> tuple[str, ...]:
     """Normalize phrases so that they can be searched for in a prompt that `normalize_text` has normalized.
 
-    Phrases in Latin script keep a space at each end, so they match only whole words. Other scripts may have no spaces
-    between words.
+    A phrase in Latin script gets a space at each end, as in " dolly in ", so that it matches only whole words.
+    Other phrases get no such spaces, because scripts such as Chinese have no spaces between words.
     """
     forms = [form for form in map(_normalize_phrase, phrases) if form.strip()]
     return tuple(form if _is_latin(form.lstrip()[0]) else form.strip() for form in forms)

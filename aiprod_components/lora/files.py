@@ -1,4 +1,8 @@
-"""Read and write LoRA files. `headers.py` knows their formats, `weight_changes.py` their mathematics, and `fuser.py` applies them."""
+"""Read and write LoRA files.
+
+A loaded LoRA is a list of changes to a network's weights. `headers.py` parses the file formats, `weight_changes.py`
+defines the kinds of `Change`, and `fuser.py` applies the changes to a network.
+"""
 
 import json
 from collections.abc import Callable, Iterator, Mapping
@@ -16,7 +20,8 @@ from aiprod_components.lora.layers import LayerNames
 from aiprod_components.lora.weight_changes import Bias, Change, Decomposed, Difference, Kronecker, KroneckerRows, LowRank
 from aiprod_components.models.tensor_file import TensorFile
 
-# The roles (see `headers.ROLES`) of tensors that have one row per output of their layer.
+# Each tensor in a file has a role, such as the "up" factor (see `headers.ROLES`). Tensors with these roles have one row
+# for each output of their layer.
 ROLES_WITH_OUTPUT_ROWS = ("up", "diff", "bias", "magnitude")
 
 
@@ -24,8 +29,8 @@ ROLES_WITH_OUTPUT_ROWS = ("up", "diff", "bias", "magnitude")
 class Lora:
     """Holds a loaded LoRA.
 
-    `factors` has the low-rank pairs by module name. `others` lists all other changes (LoKr, DoRA, differences) as
-    (module, change).
+    `factors` maps a module's name to its plain pair of low-rank factors. `others` lists all other changes as
+    (module's name, change): LoKr, DoRA, and full differences that are added to a weight or a bias.
     """
 
     name: str
@@ -42,19 +47,26 @@ class Lora:
 
 
 def count_bytes(change: Change) -> int:
-    """Return the total bytes of a change's tensors."""
+    """Return the total bytes of a change's tensors. A change can contain another change, whose tensors count too."""
     parts = [part for part in vars(change).values() if isinstance(part, Tensor | Change)]
     return sum(part.nbytes if isinstance(part, Tensor) else count_bytes(part) for part in parts)
 
 
 def read_lora(path: Path, naming: LayerNames | None = None) -> Lora:
-    """Read a LoRA. Raises CheckpointError naming the file and the problem."""
+    """Read a LoRA. Raises CheckpointError naming the file and the problem.
+
+    `naming` maps the file's layer names to the network's names. Without `naming`, the file's names are kept.
+    """
     file = TensorFile(path)
     return build_lora(layout_of(file.shapes, path, naming), file.read, read_alphas(file), path)
 
 
 def build_lora(layout: Layout, tensor: Callable[[str], Tensor], alphas: Alphas, path: Path) -> Lora:
-    """Build the LoRA of the file at `path`. `tensor` reads a tensor by its key. Raises CheckpointError if a value is not finite."""
+    """Build the LoRA of the file at `path`. Raises CheckpointError if a value is not finite.
+
+    `layout` has the keys of each layer's tensors, and the function `tensor` reads a tensor by its key.
+    `alphas` has the file's alpha values, which scale the factors.
+    """
     return _assemble(layout, lambda key: _check_finite(tensor(key), key, path), alphas, path)
 
 

@@ -1,8 +1,12 @@
 """Parse and validate a LoRA file from its header alone: which layers it changes, in which shapes, and how strongly.
 
 A tensor's key consists of a prefix, a layer's name, and a suffix that gives the tensor's role, such as the `down`
-factor. Alphas may be stored as tensors, as fields of the header, or in PEFT's config (in the header or in a JSON file
-beside it). Planning uses this module, so it does not import torch.
+factor. In `transformer.blocks.0.attn.q.lora_A.weight`, the layer is `blocks.0.attn.q`, and `lora_A` means `down`.
+
+A layer's change is scaled by alpha / rank. Alphas may be stored as tensors, as fields of the header, or in PEFT's config.
+That config is in the header, or in a JSON file beside the LoRA file.
+
+Requests are planned in processes without torch, and planning uses this module. So do not import torch here.
 """
 
 import json
@@ -19,11 +23,11 @@ from aiprod_components.files.file_changes import truncated_file_error
 from aiprod_components.lora.layers import LayerNames, Shape, Shapes, is_of_other_part
 from aiprod_components.models.tensor_file import TensorFile
 
-# The usual prefixes of keys. They are stripped for messages, and before matching PEFT's patterns. `LayerNames` copes
-# with any other prefix.
+# The usual prefixes of keys. They are stripped for messages, and before a name is matched with the patterns in PEFT's
+# config. The list need not be complete: `LayerNames` finds a layer behind any prefix.
 PREFIXES = re.compile(r"^(base_model\.model\.|transformer\.|pipe\.dit\.|(model\.)?diffusion_model\.)+")
-# The role of each key suffix, as the various trainers spell it. "magnitude" is DoRA's, "diff" a full difference to
-# the weight, and the "w" roles are LoKr's.
+# Maps each key suffix, as the various trainers spell it, to its role. "magnitude" is DoRA's magnitude vector. "diff" is
+# added to the whole weight, and "bias" to the bias. "w1", "w2" and their "_a" and "_b" parts are LoKr's factors.
 ROLES = {
     **dict.fromkeys(("lora_A", "lora.down", "lora_down", "lora_linear_layer.down"), "down"),
     **dict.fromkeys(("lora_B", "lora.up", "lora_up", "lora_linear_layer.up"), "up"),
@@ -38,8 +42,9 @@ SCALAR_ROLES = ("alpha", "rank")  # roles that are scalars, not weight changes
 PLAIN_ROLES = ("down", "up", *SCALAR_ROLES)  # the roles of a plain low-rank LoRA
 ADAPTER = r"(\.(?P<adapter>(?!weight$|bias$)[^.]+))?"  # matches PEFT's optional adapter name in a key, such as `.default`
 KEY = re.compile(rf"(?P<layer>.+)\.(?P<role>{'|'.join(map(re.escape, ROLES))}){ADAPTER}(\.weight)?")
-# Header fields with an alpha for the whole file. kohya's `ss_network_alpha` is deliberately missing: kohya's files
-# have an alpha tensor per layer, and converters that fold those into the factors may leave the field in the header.
+# Header fields with an alpha for the whole file. kohya's `ss_network_alpha` is deliberately missing. kohya's files
+# have an alpha tensor per layer. A converter may multiply these alphas into the factors, and still leave the field in the
+# header. Reading the field would then apply alpha twice.
 ALPHA_FIELDS = ("lora_alpha", "alpha", "network_alpha")
 CONFIG_KEY = "lora_adapter_metadata"  # the header field in which diffusers stores PEFT's config
 
@@ -53,12 +58,17 @@ class Layer:
     name: str
     shape: Shape
     keys: Mapping[str, str]
-    rows: Rows | None = None  # the rows to use, if the file fuses several of the network's layers or orders rows differently
+    # The rows of the file's tensors that belong to the network's layer; None: all rows. This is set if the file has one
+    # fused layer for several of the network's layers (such as q, k and v), or has the rows in another order.
+    rows: Rows | None = None
 
 
 @dataclass(frozen=True)
 class Layout:
-    """Holds the `layers` that a file changes, by the network's names. `skipped` has the file's names of layers that are not applied."""
+    """Holds the `layers` that a file changes, keyed by their names in the network.
+
+    `skipped` lists the file's layers that are not applied, by their names in the file.
+    """
 
     layers: Mapping[str, Layer]
     skipped: tuple[str, ...] = ()

@@ -1,6 +1,7 @@
 """Map the layer names in a LoRA file to the network's own names, for every model family and training tool.
 
-Names are compared word by word, from the end. So neither separators nor prefixes matter.
+Names are compared word by word, from the end. So neither separators nor prefixes matter. For example, both
+`lora_unet_blocks_0_attn_q` and `diffusion_model.blocks.0.attn.q` match the network's layer `blocks.0.attn.q`.
 """
 
 import re
@@ -15,9 +16,10 @@ Words = tuple[str, ...]
 WORD = re.compile(r"([._/]*)([^._/]+)")  # matches a word of a name, and captures the separator before it
 # Words that torch.compile, checkpointing, FSDP, DDP and PEFT insert into a module's name. They are ignored.
 WRAPPER = re.compile(r"(?<![^._])(orig_mod|(checkpoint|fsdp)_wrapped_module|module|base_layer)(?![^._])")
-# Names with these prefixes are joined by underscores only, so nothing marks where the prefix ends.
+# A name that begins like this has underscores in place of all dots, so nothing marks where its prefix ends.
 FLATTENED_PREFIXES = ("lora_", "lycoris_")
-# Words that are common in prefixes, and do not indicate a different network. One file may mix prefixes that are made of them.
+# A file can have layers of several networks, which their prefixes tell apart. The comparison ignores these common words:
+# the prefixes `transformer.` and `diffusion_model.` mean the same network, even within one file.
 COMMON_PREFIX_WORDS = {"base", "model", "diffusion", "transformer", "pipe", "dit", "unet", "lora", "lycoris"}
 # Words that belong to the layer's name, not to the prefix: `vace_blocks` are not `blocks`.
 QUALIFIERS = {"single", "double", "audio", "vace", "refiner", "temporal", "spatial"}
@@ -35,19 +37,20 @@ class _Match:
     """Holds the network's layer that a name in a file matches."""
 
     layer: str
-    network: Words  # the words of the name's prefix that are not in COMMON_PREFIX_WORDS; they tell networks apart
+    network: Words  # says which network the name is for: the words of its prefix, without COMMON_PREFIX_WORDS
 
 
 @dataclass(frozen=True)
 class LayerNames:
     """Matches the layer names in a LoRA file with the layers of a network."""
 
-    known: Shapes  # the network's weights that a LoRA can change
-    # Maps names in the model's original code to the network's.
+    known: Shapes  # the shape of each weight that a LoRA can change, by its layer's name
+    # Maps a layer's name in the code of the model's authors to its name in the network that is loaded here.
     aliases: Mapping[str, str] = field(default_factory=dict[str, str])
     # Weights that no LoRA changes; a file's changes to them are skipped.
     fixed: Shapes = field(default_factory=dict[str, Shape])
-    # Matches layers that only some versions of the model have, written with underscores for dots. They are skipped if absent.
+    # Matches the names of layers that only some versions of the model have. If the network lacks such a layer, a file's
+    # change to it is skipped. The pattern sees names with underscores in place of dots.
     optional: re.Pattern[str] | None = None
     takes_only_pairs: bool = False  # the network supports only plain pairs of low-rank factors
 

@@ -26,7 +26,7 @@ Layers = Callable[[Any], Iterable[nn.Module]]  # a function that returns some of
 def save_model(model: nn.Module, path: Path, *, dtype: torch.dtype = torch.float32) -> None:
     """Write `path`.safetensors and `path`.json, with floating-point tensors stored as `dtype`."""
     path.parent.mkdir(parents=True, exist_ok=True)
-    # Copies, since safetensors refuses tied weights.
+    # Copy each tensor, because safetensors refuses tensors that share memory, as tied weights do.
     tensors = {
         name: t.to("cpu", dtype if t.is_floating_point() else t.dtype, copy=True).contiguous() for name, t in model.state_dict().items()
     }
@@ -35,18 +35,19 @@ def save_model(model: nn.Module, path: Path, *, dtype: torch.dtype = torch.float
     description = path.with_suffix(".json")
     save_file(tensors, weights)
     description.write_text(json.dumps({"model": type(model).__name__, "config": asdict(config)}, indent=2) + "\n")
-    shutil.copymode(description, weights)  # safetensors lets only the owner read its files, and a server may be another user
+    shutil.copymode(description, weights)  # safetensors makes its file private, but a server may run as another user
 
 
 def read_state_dict(source: Path) -> dict[str, Tensor]:
-    """Read the tensors that `torch.save` wrote, without running code of the file. Raises CheckpointError."""
+    """Read the tensors that `torch.save` wrote, without running any code from the file. Raises CheckpointError."""
     check_torch_file(source)
     try:
         weights: Any = torch.load(source, map_location="cpu", weights_only=True)
     except (RuntimeError, EOFError, OSError, struct.error) as error:
-        reason = " ".join(str(error).split())[:200] or "it ends early"
+        reason = " ".join(str(error).split())[:200] or "it ends early"  # the error's text on one line, cut to 200 characters
         raise CheckpointError(f"{source} is not a whole file of weights ({reason})", hint=repair_hint(source)) from error
-    except (pickle.UnpicklingError, LookupError, ValueError, TypeError):  # not quoted: torch's text advises running the file's code
+    except (pickle.UnpicklingError, LookupError, ValueError, TypeError):
+        # Do not show torch's message: it advises `weights_only=False`, which would run the file's code.
         weights = None
     if not isinstance(weights, dict) or not all(isinstance(value, Tensor) for value in weights.values()):
         raise CheckpointError(f"{source} holds something other than weights by their names; save the network's state_dict() alone")

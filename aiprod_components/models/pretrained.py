@@ -30,15 +30,17 @@ LOAD_ERRORS = (
 )
 # Options for `from_pretrained`: download nothing, and run no code from the folder.
 LOCAL_ONLY_OPTIONS: dict[str, Any] = {"local_files_only": True, "trust_remote_code": False}
-# Weight files, in the order in which `transformers` looks for them or for their index of shards.
+# Weight files, in the order in which `transformers` looks for them. A sharded model has NAME.index.json instead of NAME.
 WEIGHTS = ("model.safetensors", "pytorch_model.bin")
 
 
 def load_pretrained(folder: Path, *, reader: Load, network: Any, what: str, option: str, unused: str = "") -> tuple[Any, Any]:
     """Load a folder's tokenizer, processor or config with `reader`, and its model with the class `network`. Return both.
 
-    The model is in eval mode. Weights whose names contain `unused` may be missing. Raises CheckpointError, whose
-    message says that the setting `option` must name a folder of `what`, such as "a text encoder".
+    The model is in eval mode. The folder must have all its weights, except those whose names contain the string in `unused`.
+
+    Raises CheckpointError. The arguments `option` and `what` are only for its message. `option` is the name of the
+    setting that gave the folder, and `what` is the expected content, such as "a text encoder".
     """
 
     def refuse(why: str, kind: type[CheckpointError] = CheckpointError) -> CheckpointError:
@@ -48,16 +50,16 @@ def load_pretrained(folder: Path, *, reader: Load, network: Any, what: str, opti
     if not folder.is_dir():
         raise refuse("there is no such folder")
     try:
-        read = reader(folder, **LOCAL_ONLY_OPTIONS)
-        loaded, report = load_unmapped(network, folder)
+        companion = reader(folder, **LOCAL_ONLY_OPTIONS)  # the tokenizer, processor or config
+        model, loading_info = load_unmapped(network, folder)
     except CheckpointError as error:
         raise refuse(error.problem, type(error)) from error
     except LOAD_ERRORS as error:
         raise refuse(first_sentence(error)) from error
-    # `transformers` fills these with random numbers.
-    if missing := sorted(name for name in report["missing_keys"] if not unused or unused not in name):
+    # `transformers` fills missing weights with random numbers, so refuse such a model.
+    if missing := sorted(name for name in loading_info["missing_keys"] if not unused or unused not in name):
         raise refuse(f"its weights lack {', '.join(missing[:3])}")
-    return read, loaded.eval().requires_grad_(False)
+    return companion, model.eval().requires_grad_(False)
 
 
 def load_unmapped(network: Any, folder: Path, **options: Any) -> tuple[Any, Any]:

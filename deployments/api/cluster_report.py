@@ -1,4 +1,7 @@
-"""Collect the live graph, the metrics and the steps of running jobs from Ray's head, the dispatchers and the database."""
+"""Collect the cluster's status for the API, by asking Ray's head, the dispatchers and the database.
+
+There are three reports: the graph of stages with their current state, the Prometheus metrics, and the steps of running jobs.
+"""
 
 import asyncio
 from collections.abc import Mapping, Sequence
@@ -33,11 +36,11 @@ CALL_TIMEOUT_SECONDS = 1.5  # timeout for calls to dispatchers and ingresses
 
 @dataclass(frozen=True)
 class HeadReport:
-    """Holds one answer of Ray's head about the cluster."""
+    """Holds what Ray's head has answered about the cluster. This is an input of the reports."""
 
     survey: Survey = field(default_factory=Survey)  # the state of the applications, deployments and replicas
-    weights: Mapping[str, Mapping[str, StageWeights]] = field(default_factory=dict)  # by family, then by stage
-    is_draining: bool = False
+    weights: Mapping[str, Mapping[str, StageWeights]] = field(default_factory=dict)  # their fingerprints, by family, then by stage
+    is_draining: bool = False  # whether an operator has told the dispatchers to claim no more jobs
 
 
 class ClusterReport:
@@ -54,6 +57,7 @@ class ClusterReport:
         ingresses: PeerDeployment | None = None,
     ) -> None:
         # A CachedHeadQuery caches a query's result, and returns the cached result if the next query is not answered in time.
+        # Before the first answer, it returns `unknown`. The class works for any slow query, so the database's check uses it too.
         self.head = CachedHeadQuery(self._ask_head, unknown=HeadReport())
         self._database_error = CachedHeadQuery[str | None](self._ask_database, unknown=None)
         self._args = args
@@ -65,7 +69,10 @@ class ClusterReport:
         self._stages = {name: stages_of(family) for name, family in loaded.families.items()}
 
     def states(self, known: HeadReport) -> dict[str, str]:
-        """Return the status of each Serve application. A configured application that is not deployed has status ABSENT."""
+        """Return the status of each Serve application. A configured application that is not deployed has status ABSENT.
+
+        `known` is the head's latest answer.
+        """
         return {**dict.fromkeys(self._loaded.names, ABSENT), **known.survey.applications}
 
     async def check_database(self) -> dict[str, str]:

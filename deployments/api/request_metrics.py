@@ -24,6 +24,7 @@ LIMIT_ERRORS = (errors.RateLimitedError, errors.OverloadedError, errors.QueueFul
 _registry = Registry(INGRESS_METRICS, label=INGRESS)
 # Create the series of refusals with the value 0, so that Prometheus sees the first refusal as an increase.
 _registry.create_series((API_REFUSALS, {"reason": limit.code}) for limit in LIMIT_ERRORS)
+# Do the same for the series of requests that a proxy refuses with status 429 (see `count_overload`).
 _registry.create_series(
     (API_REQUESTS, {"protocol": protocol, "operation": OTHER_OPERATION, "status": "429"}) for protocol in ("http", "grpc")
 )
@@ -34,11 +35,14 @@ class CountedRequest:
     """Tracks a request while it is answered. Its status is an HTTP status, also over gRPC."""
 
     operation: str
-    status: int = CLIENT_LEFT  # stays so unless a response is sent
+    status: int = CLIENT_LEFT  # `answer` replaces this value, so it remains only if no response is sent
     answered_at: float | None = None  # when the response began, on the monotonic clock
 
     def answer(self, status: int) -> None:
-        """Record that a part of the response is sent. Latency is measured to the first part; the last part sets the status."""
+        """Record that a response is sent. A gRPC stream calls this for each message, and at its end.
+
+        Latency is measured up to the first call. The status of the last call counts.
+        """
         self.status = status
         if self.answered_at is None:
             self.answered_at = time.monotonic()

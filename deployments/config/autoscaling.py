@@ -1,7 +1,7 @@
 """Define the arguments of the autoscaling policy in serve_config.yaml.
 
-The policy itself is in `deployments/autoscaling`. These classes stay out of that package, because Serve pickles the policy's code
-by value, which breaks pydantic's classes.
+The policy itself is in `deployments/autoscaling`. Serve sends the policy's code to its controller as a pickle, and
+pydantic's classes do not survive that. So these classes must stay out of that package.
 """
 
 from typing import Any
@@ -27,12 +27,12 @@ class GPUsArgs(BaseModel):
 
 
 class PolicyArgs(BaseModel):
-    """Holds the policy's `policy_kwargs`. Delays before a change are Serve's options of each deployment (`upscale_delay_s` …).
+    """Holds the policy's `policy_kwargs`. Delays are not set here, but in each deployment's Serve options, such as `upscale_delay_s`.
 
-    horizon_seconds    the policy aims to finish the known work within this time; at least a replica's start time
-    smoothing_seconds  how slowly the replica count follows a falling demand; with 0, at once
-    stale_seconds      after this long without a report from the dispatchers, Serve's count of ongoing requests is used
-    cards              fixed pools of GPUs; repeat each pool in the policy of every application that it names
+    horizon_seconds    the policy aims to finish the known work within this time; set it to at least a replica's start time
+    smoothing_seconds  how slowly the replica count follows a falling demand; with 0, it follows at once
+    stale_seconds      if no dispatcher reports the pending work for this long, Serve's count of ongoing requests is used
+    cards              fixed pools of GPUs; write the same pool in the policy of every application that has a deployment in it
     """
 
     model_config = ConfigDict(extra="forbid", frozen=True)

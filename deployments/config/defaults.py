@@ -1,8 +1,9 @@
 """Set the default options of each Serve deployment. An option in serve_config.yaml replaces its default.
 
-`deployments/graph.py` gives these to Serve, so this table holds only what an operator seldom decides. Replicas, CPUs,
-GPUs, pools and threads belong in serve_config.yaml. The autoscaling policy imports this module in Serve's controller:
-keep its imports small.
+`deployments/graph.py` gives the table `DEFAULTS` to Serve. The table has only options that an operator seldom changes.
+Replicas, CPUs, GPUs, pools and threads belong in serve_config.yaml.
+
+Keep this module's imports small, because the autoscaling policy imports it in Serve's controller.
 """
 
 from collections.abc import Mapping
@@ -22,8 +23,9 @@ FAMILY_BUILDER = "deployments.graph:family"
 API_BUILDER = "deployments.graph:api"
 SHARED_BUILDER = "deployments.graph:shared"
 API = "api"  # the name of the application with the ingress and the dispatcher
-MAX_BATCH_SIZE = 8  # max requests batched into one sampler step on one GPU; a group of ranks takes one request at a time
+MAX_BATCH_SIZE = 8  # max requests batched into one sampler step on one GPU; a multi-GPU group of ranks does not batch
 # The options that make a deployment use our own request router, which chooses a stage's replica for each call.
+# The router needs the replicas' load, which Serve collects as "routing stats" every 3 seconds.
 STAGE_ROUTER_OPTIONS = {
     "request_router_config": {"request_router_class": "deployments.head.stage_router:StageRouter", "request_routing_stats_period_s": 3}
 }
@@ -41,13 +43,14 @@ def _options(*, ongoing: int, queued: int, drain: float = 60, health_period: flo
 
 
 def _stage_options(stage: StageKind) -> dict[str, Any]:
-    light = {"ray_actor_options": {"num_cpus": 0.02}} if stage.is_light else {}  # a light stage reserves almost no CPU
+    # A "light" stage is a small one, such as the audio encoder. It reserves almost no CPU.
+    light = {"ray_actor_options": {"num_cpus": 0.02}} if stage.is_light else {}
     return _options(ongoing=stage.max_ongoing, queued=stage.max_queued, drain=stage.drain_seconds) | STAGE_ROUTER_OPTIONS | light
 
 
 # The default options, by deployment name. A replica accepts up to `ongoing` calls and runs the most urgent first; the denoiser
-# and the refiner choose anew after each sampler step. Further calls wait in their caller, in order of arrival, where any
-# replica that becomes free can take them.
+# and the refiner choose anew after each sampler step. Further calls wait in the calling process, in order of arrival.
+# From there, they can go to any replica that becomes free.
 DEFAULTS: Mapping[str, Mapping[str, Any]] = {
     **{name: _stage_options(stage) for name, stage in STAGES.items()},
     # A shared process accepts every call at once, so that it can prefer the calls whose weights are already on the GPU.

@@ -1,4 +1,8 @@
-"""Check the fixed GPU pools (`cards` in serve_config.yaml) that the autoscaling policies of several applications share."""
+"""Check the fixed GPU pools (`cards` in serve_config.yaml) that the autoscaling policies of several applications share.
+
+A fixed pool is a number of GPUs that the autoscaling policy (`WorkPolicy`) moves between deployments as their work changes.
+Each application with a deployment in the pool must describe the pool in the same way.
+"""
 
 from collections.abc import Iterator, Mapping
 
@@ -8,7 +12,7 @@ from deployments.config.defaults import FAMILY
 from deployments.config.mistakes import Mistake, mistake
 from deployments.config.view import Deployment, ServeConfig
 
-# Serve's scaling delays. They must be 0 in a fixed pool, or they would hold up a GPU that the policy moves.
+# Serve's scaling delays. They must be 0 in a fixed pool, or they would delay moving a GPU to another deployment.
 DELAYS = ("upscale_delay_s", "downscale_delay_s", "downscale_to_zero_delay_s")
 
 
@@ -17,17 +21,19 @@ def gpus_errors(config: ServeConfig) -> Iterator[Mistake]:
 
     Each application's own options have been validated already.
     """
+    # `config.pools` is unrelated to fixed pools: it lists the applications that have a deployment for each stage.
     policies = {each.name: each.policy for each in (*config.pools, *config.shared, *config.apis) if each.policy}
-    # The deployments that a policy scales, by APPLICATION.DEPLOYMENT.
+    # The deployments that a policy scales, by APPLICATION.DEPLOYMENT. `FAMILY`, the root of an application, is left out.
     scaled = {each.qualified_name: each for each in config.deployments if each.application in policies and each.name != FAMILY}
     for application, policy in policies.items():
         for number, gpus in enumerate(policy.cards):
             at = f"{application}.autoscaling_policy.policy_kwargs.cards.{number}"  # the option's path, for messages
             for name in gpus.deployments:
                 if name not in scaled:
-                    known = meant_or_all(name, scaled, others="it scales")
-                    yield mistake(f"{at}.deployments", f"has {name}, which WorkPolicy does not scale; {known}")
+                    hint = meant_or_all(name, scaled, others="it scales")  # "did you mean X?", or else "it scales X, Y, Z"
+                    yield mistake(f"{at}.deployments", f"has {name}, which WorkPolicy does not scale; {hint}")
                     continue
+                # The deployment's own application must list it in exactly one pool, and that pool must equal this pool.
                 owner = name.rpartition(".")[0]
                 owners_pools = [each for each in policies[owner].cards if name in each.deployments]
                 if owners_pools != [gpus]:

@@ -1,8 +1,8 @@
 """Create the loggers of the server's modules, and add the fields that say which job a line is about.
 
 With `logging_config: {encoding: JSON}` or RAY_SERVE_LOG_ENCODING=JSON, Ray Serve writes JSON lines that include a record's extra
-attributes. We add `job`, `attempt`, `trace_id` and `step`. The first is not called `job_id`, because Serve takes that for Ray's
-own job id and removes it. Never log a prompt.
+attributes. We add `job`, `attempt`, `trace_id` and `step`. The field `job` cannot be called `job_id`: Serve uses that name
+for Ray's own job id, and would remove the field. Never log a prompt.
 """
 
 import logging
@@ -36,23 +36,27 @@ def log_context(**fields: str) -> Iterator[None]:
 
 def install() -> None:
     """Make this process's log records carry the fields of `log_context`. Calling it again changes nothing."""
-    make = logging.getLogRecordFactory()
-    if not isinstance(make, _Factory):
-        logging.setLogRecordFactory(_Factory(make))
+    current_factory = logging.getLogRecordFactory()
+    if not isinstance(current_factory, _Factory):
+        logging.setLogRecordFactory(_Factory(current_factory))
     serve = logging.getLogger(SERVE_LOGGER)
     serve.addFilter(_should_log)
     _format_stderr_like_file(serve)
 
 
 def _should_log(record: logging.LogRecord) -> bool:
-    """Drop Serve's lines about successful calls between the server's own processes: twenty for each video."""
+    """Return False for Serve's lines about successful calls between the server's own processes. Each video causes twenty."""
     if not getattr(record, "serve_access_log", False):
         return True
     return INNER_CALL.match(record.getMessage()) is None
 
 
 def _format_stderr_like_file(serve: logging.Logger) -> None:
-    """Format stderr as JSON if Serve's log file is JSON. Serve always writes text to stderr, but in a pod log collectors read stderr."""
+    """Format stderr as JSON if Serve's log file is JSON.
+
+    Serve itself always writes plain text to stderr. But in Kubernetes, log collectors read stderr and not the file.
+    """
+    # Serve writes its log file through a `MemoryHandler`, whose `target` is the file's handler.
     for file in [handler for handler in serve.handlers if isinstance(handler, MemoryHandler)]:
         for stream in [handler for handler in serve.handlers if type(handler) is logging.StreamHandler]:
             if file.target is not None and file.target.formatter is not stream.formatter:  # for text they share one

@@ -18,7 +18,8 @@ from deployments.scheduling.policy import rank
 from deployments.scheduling.routing import Demand, Load, routing_key
 from deployments.scheduling.state import History
 
-# Simulated traffic has one tenant, and its weights stay loaded. So earlier work never changes a call's priority.
+# Arguments for the real scheduling policy. A `History` records how much each tenant was served, and when each stage last
+# computed. It can stay empty here, because simulated traffic has one tenant, and the stage's weights stay loaded.
 ONE_TENANT = JobPriority()
 NO_HISTORY = History()
 
@@ -28,11 +29,11 @@ class Call:
     """One call of a job to a stage, while it is simulated."""
 
     job: Any
-    number: int  # index of the visit within its job
-    visit: StageVisit  # the call's description in the queueing model
+    number: int  # the index of this call among its job's calls
+    visit: StageVisit  # the queueing model's description of this call, with its mean duration and its number of steps
     left: int  # sampler steps that remain
-    step_seconds: float  # the duration of each step, as drawn for this call
-    begun: float = 0.0  # when its job got a dispatcher's slot
+    step_seconds: float  # the duration of each step, drawn at random for this call
+    begun: float = 0.0  # when a dispatcher began to run its job
     rest: float = 0.0  # seconds of work in the job's other unfinished calls
     sent_at: float = 0.0  # when it reached its stage's queue
     since: float = 0.0  # when its replica accepted it
@@ -47,7 +48,7 @@ class Call:
 
     @property
     def expected(self) -> float:
-        """The remaining seconds, as a real replica would estimate them."""
+        """The remaining seconds, as a real replica would estimate them: from the mean duration, not the drawn duration."""
         return self.left * self.visit.seconds / self.visit.steps
 
 

@@ -8,7 +8,9 @@ from aiprod_components.words import MARKS
 PLACEHOLDER = re.compile(r"\[trigger\]", re.IGNORECASE)  # ai-toolkit's placeholder in captions
 # Thai, Lao, Burmese, Khmer, Japanese and Chinese have no spaces between words, and Korean has none before its particles.
 UNSPACED = "\u0e00-\u0eff\u1000-\u109f\u1780-\u17ff\u3040-\u9fff\uac00-\ud7af\uf900-\ufaff\uff66-\uff9f"
-LETTER = rf"(?![{UNSPACED}])[\w{MARKS}]"  # a letter that continues a word, in scripts that have spaces
+# Matches a character that continues a word, in scripts that have spaces. `MARKS` adds the combining marks, such as
+# accents, which `\w` does not match.
+LETTER = rf"(?![{UNSPACED}])[\w{MARKS}]"
 
 
 def with_trigger(caption: str, trigger: str) -> str:

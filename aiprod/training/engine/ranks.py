@@ -1,7 +1,7 @@
 """Coordinate the ranks of a distributed run with torch.distributed: DDP, FSDP and a few collectives.
 
-Each rank computes some clips of a step, and gradients are summed. So a run's result does not depend on the number of ranks. In a
-single process, all of this does nothing.
+The clips of a training step are divided among the ranks, and the ranks' gradients are summed. Any division gives the same
+sum, so a run's result does not depend on the number of ranks. In a single process, the collectives do nothing.
 """
 
 import os
@@ -52,7 +52,7 @@ def broadcast_decision(answer: bool, *, device: torch.device) -> bool:
 
 
 def set_threads(threads: int) -> None:
-    """Divide `threads` CPU threads among the ranks on this machine, and set this rank's number."""
+    """Set this rank's number of CPU threads. `threads` is the total, which the ranks on this machine divide equally."""
     ranks_here = int(os.environ.get("LOCAL_WORLD_SIZE", "1"))
     torch.set_num_threads(max(cap_threads(threads) // ranks_here, 1))
 

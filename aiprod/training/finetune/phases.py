@@ -18,7 +18,7 @@ from aiprod_components.files.user_files import sync
 from aiprod_components.files.written_values import Strict, read_model
 from aiprod_components.models.checkpoint import save_model
 
-# Subfolder for a randomly initialized denoiser, which is created if the model has no denoiser weights.
+# If the model has no denoiser weights, a randomly initialized denoiser is saved in this subfolder for the first phase.
 INITIAL_WEIGHTS_FOLDER = "0-beginning"
 
 
@@ -30,7 +30,7 @@ class Phase(Strict, extra="allow"):
 
 
 class Curriculum(Strict, extra="allow"):
-    """Holds the fields that all phases share, and the phases. The last phase's result gets the curriculum's name."""
+    """Holds the list of phases, and the recipe fields that all phases share. The last phase's result gets the curriculum's name."""
 
     name: Name
     model: str
@@ -47,13 +47,14 @@ def plan_phases(file: Path, user_settings: Mapping[str, Any], *, folder: Path | 
     curriculum = curriculum.model_copy(update={name: user_settings[name] for name in ("model", "weights") if name in user_settings})
     folder = folder or Path("runs") / curriculum.name
     common = curriculum.model_dump(exclude={"phases"}, exclude_none=True)
-    denoiser = _create_random_denoiser(curriculum, folder)
+    denoiser = _create_random_denoiser(curriculum, folder)  # the folder that the next phase starts from; None: the model's own weights
     for number, phase in enumerate(curriculum.phases, 1):
         overrides = {**phase.model_dump(exclude={"name", "data"}), **user_settings}
         overrides["name"] = curriculum.name if number == len(curriculum.phases) else phase.name
         if denoiser is not None:
             overrides["denoiser"] = str(denoiser)
         subfolder = folder / f"{number}-{phase.name}"
+        # With `extends=False`, a phase that has begun cannot get more steps.
         run = plan_run(Path(phase.data), common | overrides, folder=subfolder, watcher=watcher, workers=workers, extends=False)
         if run.has_ended:
             watcher.say(f"phase {phase.name} has ended before")

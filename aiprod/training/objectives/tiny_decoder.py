@@ -36,17 +36,17 @@ class TinyDecoderObjective(Objective[TinyDecoderRecipe, TinyDecoder]):
     def __init__(self, recipe: TinyDecoderRecipe, workspace: Workspace, source: Source[Pixels]) -> None:
         super().__init__(recipe, workspace)
         self.source = source
-        self.set_model(TinyDecoder(recipe.model), None)
+        self.set_model(TinyDecoder(recipe.model), None)  # None: load no weights here; `prepare` initializes them
         self.vae = load_model(VideoVAE, VideoVAEConfig, workspace.weights / "vae").to(self.device)
 
     def prepare(self) -> None:
-        """Initialize the weights: from the model's existing tiny decoder with `start_from`, or else with a grey output."""
+        """Initialize the weights. If `start_from` is set, load the model's existing tiny decoder. Otherwise, start with grey frames."""
         if self.recipe.start_from is not None:
-            latents = make_family(FAMILY, weights=str(self.workspace.weights)).tiny_decoder_format
-            assert latents is not None
-            self.model.load_state_dict(read_tiny_decoder(self.workspace.weights / OWN_FILE, latents).state_dict())
+            latent_format = make_family(FAMILY, weights=str(self.workspace.weights)).tiny_decoder_format
+            assert latent_format is not None
+            self.model.load_state_dict(read_tiny_decoder(self.workspace.weights / OWN_FILE, latent_format).state_dict())
             return
-        assert self.model.leave.bias is not None
+        assert self.model.leave.bias is not None  # `leave` is the output layer
         self.model.leave.bias.fill_(GREY)
 
     def loss(self, step: int) -> dict[str, Tensor]:

@@ -1,4 +1,8 @@
-"""Build the tables that a pretraining run's report and its model card share, as rows of text. The first row is the header."""
+"""Build the tables that both a pretraining run's report and its model card show.
+
+A table is a list of rows of text, and its first row is the header. A "span" is a piece of a clip, of the length that the
+model generates.
+"""
 
 from aiprod.training.pretrain.parts import PARTS
 from aiprod.training.pretrain.planner import ModelRun
@@ -7,7 +11,7 @@ from aiprod.training.pretrain.quality import Quality, Similarity
 
 Table = list[tuple[str, ...]]
 
-# The goals of AIPROD v2's specification.
+# The quality goals in AIPROD v2's specification. SSIM and LPIPS rate the VAE's reconstructions, and FVD rates generated videos.
 SSIM_GOAL = 0.98
 LPIPS_GOAL = 0.08
 FVD_GOAL = 30
@@ -37,7 +41,7 @@ def vae_table(result: Result) -> Table:
 
 
 def parts_table(run: ModelRun) -> Table:
-    """Return the settings and the validation loss of each finished part (network or training phase)."""
+    """Return the settings and the validation loss of each finished part of the run. A part is a network, or a phase of the denoiser."""
     rows: Table = [("part", "steps", "batch", "learning rate", "held-out loss")]
     for part in filter(run.progress.has_ended, run.recipe.trained_parts):
         settings = run.recipe.parts[part]

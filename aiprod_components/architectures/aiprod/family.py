@@ -38,7 +38,10 @@ TOKENIZER_ENDINGS = (".json", ".model", ".txt")  # extensions of a tokenizer's f
 
 @dataclass(frozen=True, kw_only=True)
 class AiprodFamily(Family):
-    """An AIPROD v2 model. `components` has, for each network's name, its config class and the config for random weights."""
+    """An AIPROD v2 model.
+
+    `components` maps each network's name to its config class, and to the config that is used if it gets random weights.
+    """
 
     architecture = ARCHITECTURE
 
@@ -50,7 +53,8 @@ class AiprodFamily(Family):
     @property
     def unsupported_fields(self) -> Mapping[str, str]:
         """The request fields that this model does not support, each with its error message."""
-        # `modality_direction` chooses which direction of audio-video attention is guided. This model has only one.
+        # `modality_direction` chooses which direction of audio-video attention is guided.
+        # This model's attention has only one direction, so there is nothing to choose.
         return {"modality_direction": f"in {self.name} only one of audio and video follows the other; leave it out"}
 
     @property

@@ -1,8 +1,12 @@
 """Connect diffusers' transformers to the block cache (`stages/block_cache.py`), which skips blocks by reusing an earlier result.
 
-A `TransformerLayout` (see `builds.py`) names a transformer's lists of blocks. Besides the main list, some models have early
-blocks (run before image and prompt tokens are joined), text blocks (for the prompt only) or control blocks (VACE's,
-whose outputs are called hints). A forward pass that is skipped entirely skips these too.
+A `TransformerLayout` (see `builds.py`) names a transformer's lists of blocks. Besides the main blocks, some models have:
+
+- early blocks, which run before the image tokens and the prompt tokens are joined;
+- text blocks, which process only the prompt;
+- control blocks (in Wan VACE), whose outputs, called hints, are added to the tokens after certain main blocks.
+
+A forward pass that skips all main blocks normally skips these blocks too.
 """
 
 from collections.abc import Iterator
@@ -47,17 +51,22 @@ def running_blocks(runner: BlockRunner, transformer: Any, layout: TransformerLay
     with ExitStack() as routes:
         if runner.is_skipped:
             routes.enter_context(intercept_blocks(block_lists(layout.early_blocks, layout.text_blocks), _unchanged))
-            # Skip the control blocks too, unless one adds a hint after the last main block: the cache lacks that hint.
+            # Skip the control blocks too, since the cached result includes their hints. But it does not include a hint
+            # that is added after the last main block. If there is such a hint, the control blocks must run.
             if layout.control_blocks and len(transformer.blocks) - 1 not in transformer.config.vace_layers:
                 routes.enter_context(intercept_blocks(block_lists(layout.control_blocks), _no_hint))
-        elif not runner.is_inactive and not runner.threshold:  # this pass is cached so that a later one can be skipped
+        elif not runner.is_inactive and not runner.threshold:
+            # An active runner without a threshold follows planned skips (MagCache). It caches this pass for a later step.
             routes.enter_context(intercept_blocks(block_lists(layout.early_blocks), early.record))
         routes.enter_context(route_to_runner(runner, block_lists(*layout.blocks), returns=returns, entering=early.restore))
         yield
 
 
 class _EarlyTokens:
-    """Records the image tokens before the early blocks. A skipped pass omits these blocks, so the cache must cover what they add."""
+    """Records the image tokens as they are before the early blocks.
+
+    A skipped pass omits the early blocks too. So the cache must store the change from these tokens to the last block's output.
+    """
 
     def __init__(self, *, text_first: bool) -> None:
         self._text_first = text_first

@@ -1,4 +1,7 @@
-"""Load the networks of one stage of a modular pipeline onto its device. Each is loaded only once in a process."""
+"""Load a stage's networks onto its device, for models that are published as one of diffusers' modular pipelines.
+
+Each network is loaded only once in a process. `family.kind` is the model's row in the table of `kinds.py`.
+"""
 
 import re
 from functools import partial
@@ -24,9 +27,10 @@ def load_networks(family: ModularFamily, stage: str, *, device: torch.device) ->
 
     def load(name: str) -> nn.Module:
         if name != "text_encoder":
-            network: Any = family.load(name, conversion=Conversion())  # with a `Conversion`, INT8 weights stay quantized
+            # An empty `Conversion` applies no `precision`. It is passed so that INT8 weights stay quantized.
+            network: Any = family.load(name, conversion=Conversion())
             if name == "vae":
-                network.enable_tiling()  # the published pipelines tile too
+                network.enable_tiling()  # as the models' own pipelines do
             return network.to(device)
         encoder = family.load(name, conversion=Conversion(family.options.precision))
         # Drop the text encoder's modules that no result depends on, to save memory.
@@ -42,7 +46,8 @@ def load_transformer(family: ModularFamily, name: str, *, device: torch.device) 
 
     def load() -> LoraFuser:
         transformer: Any = family.load(name, conversion=Conversion(family.options.precision))
-        # `family.kind` is the model's row in `kinds.py`. Only some models have speed-ups (see `passes.py`).
+        # Only some models have speed-ups (see `passes.py`), and `speedups.load()` imports their code.
+        # The option `reference` asks for diffusers' exact results, so it rules out fused kernels.
         if family.kind.speedups is not None and not family.options.reference:
             family.kind.speedups.load().fuse_blocks(transformer)
         if family.kind.speedups is not None and family.sparsity:

@@ -1,4 +1,7 @@
-"""Read the rows of a CSV file or a spreadsheet. The header row is detected, and title rows above it are skipped."""
+"""Read the rows of a CSV file or a spreadsheet. The header row is detected, and title rows above it are skipped.
+
+A caller passes `columns`: the accepted names of each column that it looks for. `columns[0]` is the required column.
+"""
 
 import csv
 import re
@@ -16,9 +19,9 @@ Sheet = list[tuple[int, dict[int, str]]]  # non-empty rows as (row number, cells
 COMMENT = re.compile(r"\s*(#+|//)(\s|$)")
 # Lines that hold no data: comments, a Markdown fence or rule, and Excel's `sep=` line.
 NON_DATA_LINE = re.compile(rf"""{COMMENT.pattern}|\s*(```|"?sep=."?\W*$|\|[-:| ]+$)""", re.IGNORECASE)
-# The error of a row that begins like a comment, but fills the required column.
+# The error message for a row that could be a comment or data: it begins like a comment, but has a value in the required column.
 MAY_BE_COMMENT = "begins with # or //, so it may be a comment; if it is one, delete it, or else put its first cell in quotes in a CSV file"
-ROW_NAME = re.compile(r'"\d+"')  # a row number as R writes it before each row, without a header cell for it
+ROW_NAME = re.compile(r'"\d+"')  # a row number such as "1", which the language R writes before each row, with no header cell
 QUOTED_CELL = re.compile(r'\s*"([^"]|"")*+"\s*(,|$)')  # a line that begins with a whole cell in quotes
 SEPARATORS = ",;\t|"
 HEADER_SEARCH_LINES = 100  # the header is searched for in this many first lines
@@ -37,6 +40,7 @@ def read_csv(lines: Sequence[str], path: str | Path, columns: Columns) -> Table:
         if line.strip(f"{SEPARATORS} ") and not NON_DATA_LINE.match(line)
     }
     if columns:
+        # Refuse the file if a line above the header may be a row of data rather than a title.
         above = {number: _split_title(line, separator, columns[0]) for number, line in titles.items()}
         _check_titles(above, header_index + 1, names, records, needed=columns[0], path=path)
     return Table(records, header_line=header_index + 1, titles=list(titles.values()))
@@ -47,6 +51,7 @@ def read_sheet(rows: Sheet, path: str | Path, columns: Columns) -> Table:
 
     Raises InvalidRequestError if there are data rows above the header.
     """
+    # Search for the header in the first rows. `head` has each of these rows as a list of cells.
     head = [[cells.get(column, "") for column in range(1, max(cells) + 1)] for _, cells in rows[:HEADER_SEARCH_LINES]]
     header_index = _find_header([list(filter(None, cells)) for cells in head], columns)
     if header_index is None:

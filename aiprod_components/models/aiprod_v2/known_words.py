@@ -13,14 +13,14 @@ import torch
 from jaxtyping import Float, Int
 from torch import Tensor, nn
 
-# Character ranges for regular expressions: whitespace and punctuation, and scripts that are written without spaces
-# (Thai, Lao, Burmese, Khmer, Japanese and Chinese).
+# Character ranges for regular expressions. `_MARKS` has whitespace and punctuation. `_UNSPACED` has the scripts that are
+# written without spaces: Thai, Lao, Burmese, Khmer, Japanese and Chinese.
 _MARKS = r"""\s!-/:-@\[-`{-~\u00a1-\u00bf\u2010-\u205e\u3000-\u303f\uff01-\uff0f\uff1a-\uff20"""
 _UNSPACED = r"\u0e01-\u0eff\u1000-\u109f\u1780-\u17ff\u3040-\u30ff\u3400-\u9fff"
-# Matches one character of a script without spaces (looking ahead to the next), or else a run of characters between
-# marks.
+# Matches one word. In a script without spaces, it matches one character and captures the following character as `next`,
+# so pairs overlap. In other scripts, it matches a run of characters without whitespace or punctuation.
 _WORD = re.compile(rf"(?P<pair>[{_UNSPACED}](?=(?P<next>[{_UNSPACED}]?)))|[^{_MARKS}{_UNSPACED}]+")
-NO_WORD = 1 << 32  # marks a free slot of the table; higher than any hash
+NO_WORD = 1 << 32  # fills the unused entries of `KnownWords.hashes`; it is higher than any hash, so it sorts last
 # Scales the embeddings up, so that they learn faster: each Adam step is about the size of the learning rate, and a
 # rare word gets few steps.
 GAIN = 10.0
@@ -42,17 +42,20 @@ def words_in(text: str) -> Iterator[Word]:
 
 
 class KnownWords(nn.Module):
-    """Embeds known words by their hashes. Unknown words get zeros."""
+    """Embeds known words by their hashes. Unknown words get zeros.
+
+    The table holds up to `count` words. Each embedding has `width` values, and is projected to the encoder's size `hidden`.
+    """
 
     hashes: Tensor
 
     def __init__(self, count: int, width: int, hidden: int) -> None:
         super().__init__()
         self.register_buffer("hashes", torch.zeros(count, dtype=torch.int64))  # ascending
-        self.embeds = nn.Embedding(count + 1, width, padding_idx=0)
+        self.embeds = nn.Embedding(count + 1, width, padding_idx=0)  # row 0 is for unknown words
         self.project = nn.Linear(width, hidden, bias=False)
         nn.init.zeros_(self.embeds.weight)
-        # At first no word adds anything, so the encoder reads as it did without them.
+        # Start at zero, so that adding this module to a trained encoder does not change the encoder's output.
         nn.init.zeros_(self.project.weight)
 
     @torch.no_grad()

@@ -22,9 +22,9 @@ FILE_TYPE_PREFIXES = (b"image/", b"video/", b"audio/", b"application/octet-strea
 
 
 async def receive_body(request: Request, budget: UploadBudget, caller: Caller, *, may_be_empty: bool = False) -> Body:
-    """Read a body that may contain large files, and charge its bytes to the tenant's upload budget while it arrives.
+    """Read a body that may contain large files. While it arrives, count its bytes against the tenant's upload budget.
 
-    The charge ends on return. The service then charges the complete body itself.
+    This function releases these bytes when it returns. The service (`deployments/service`) then counts the whole body again.
     """
     with budget.hold(caller.tenant) as charge:
         return await read_body(request, may_be_empty=may_be_empty, charge=charge)
@@ -42,7 +42,8 @@ async def read_body(request: Request, *, may_be_empty: bool = False, charge: Cha
         raise HTTPException(415, f"the body must be in UTF-8, got {charset!r}")
     is_multipart = kind == "multipart/form-data"
     maximum = MAX_MULTIPART_BYTES if is_multipart and charge is not None else MAX_BYTES
-    bounded = Request(request.scope, _size_limited(time_limited(request.receive), max_bytes=maximum, charge=charge))
+    limited_receive = _size_limited(time_limited(request.receive), max_bytes=maximum, charge=charge)
+    bounded = Request(request.scope, limited_receive)  # the same request, but reading its body enforces both limits
     if is_multipart:
         return parse_form(await _multipart_items(bounded))
     data = await bounded.body()

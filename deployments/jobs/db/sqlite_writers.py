@@ -1,4 +1,7 @@
-"""Queue SQLite's writers fairly. SQLite's own waiters sleep and poll, so newcomers overtake them, and under load some starve.
+"""Queue SQLite's writers fairly.
+
+SQLite has no queue: a writer that finds the database locked sleeps and tries again. So a later writer can overtake it,
+and under load some writers starve.
 
 Within a process, writers queue in the order of their arrival (`WriterQueue`). Between processes, a file lock called
 the turnstile decides which process writes next (`Turnstile`).
@@ -21,12 +24,12 @@ class WriterQueue:
     """A lock that threads get in the order in which they ask for it."""
 
     def __init__(self) -> None:
-        self._lock = threading.Lock()
-        self._writers = deque[threading.Event]()  # one event for each writer; the first writer has the lock
+        self._lock = threading.Lock()  # guards `_writers`
+        self._writers = deque[threading.Event]()  # one event for each writer; the first event is set, and its writer may write
 
     @contextmanager
     def turn(self, seconds: float) -> Iterator[bool]:
-        """Wait for the writers before this one. Yield whether they ended within `seconds`."""
+        """Wait until all earlier writers have finished, but at most `seconds`. Yield False if the wait timed out."""
         own = threading.Event()
         with self._lock:
             self._writers.append(own)
@@ -43,7 +46,8 @@ class WriterQueue:
 class Turnstile:
     """A file lock that a writer holds only while it waits for SQLite's write lock.
 
-    The current writer's process cannot start another write without the turnstile, so the waiting process goes next.
+    While process A writes, process B holds the turnstile and waits. A needs the turnstile for its next write,
+    so B writes first.
     """
 
     def __init__(self, database: Path) -> None:

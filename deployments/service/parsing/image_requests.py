@@ -1,4 +1,4 @@
-"""Convert the body of a request for images into one body per image, each for a job of one frame."""
+"""Split a request for `n` images into `n` request bodies. Each becomes a job that makes a video of one frame."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -18,6 +18,7 @@ VIDEO_ONLY_FIELDS = ("num_frames", "seconds")
 
 
 def _read_boolean(value: object) -> object:
+    """Convert a text such as "false" to a boolean, since a form sends all values as text."""
     return BOOLEANS.get(value, value) if isinstance(value, str) else value
 
 
@@ -31,28 +32,34 @@ class ImageFields(BaseModel, extra="allow", hide_input_in_errors=True):
     prompt: str = Field(min_length=1, description="What the images show.")
     model: str | None = Field(default=None, description="A model family, or FAMILY/PIPELINE.")
     n: int = Field(default=1, ge=1, le=10, description="Number of images.")
-    size: str | None = Field(default=None, description="WIDTHxHEIGHT in pixels, or `auto`: a given image's shape, else the model's own.")
-    seed: int = Field(default=-1, ge=-1, le=MAX_SEED, description="Seed of the first image; the others count on from it. -1: any.")
+    size: str | None = Field(
+        default=None, description="WIDTHxHEIGHT in pixels, or `auto`: the shape of the input image if there is one, or the model's default."
+    )
+    seed: int = Field(default=-1, ge=-1, le=MAX_SEED, description="Seed of the first image. Each further image adds 1. -1: random.")
     output_format: Annotated[Literal["png", "webp", "jpeg"], BeforeValidator(_read_format)] = "png"
-    response_format: Literal["b64_json", "url"] = Field(default="b64_json", description="A `url` opens without an API key for an hour.")
-    quality: Quality = Field(default="auto", description="`low` and `medium` are `acceleration: regular`; `high` and above are `none`.")
+    response_format: Literal["b64_json", "url"] = Field(default="b64_json", description="A `url` works for an hour, without an API key.")
+    quality: Quality = Field(
+        default="auto", description="Sets `acceleration`: `regular` for `low` and `medium`, and `none` for `high` and above."
+    )
     background: Literal["auto", "opaque"] = "auto"
-    moderation: Literal["auto", "low"] = Field(default="auto", description="The operator decides.")
+    moderation: Literal["auto", "low"] = Field(default="auto", description="Ignored: the server's operator configures moderation.")
     stream: Annotated[Literal[False], BeforeValidator(_read_boolean)] = False
     user: str | None = Field(default=None, description="Your end user, for usage reports.")
-    safety_identifier: str | None = Field(default=None, description="Another name of `user`.")
+    safety_identifier: str | None = Field(default=None, description="An alias of `user`.")
 
 
 def read_images(body: Body) -> tuple[ImageFields, list[Body]]:
-    """Return the route's own fields, and the body of each image's job. Raises InvalidRequestError."""
+    """Return the validated `ImageFields`, and the body of each image's job. Raises InvalidRequestError."""
     sent = drop_blanks(body)
+    # Translate the field names of other APIs' clients into ours. `n` is left as it is, because it is read here.
     body = translate(body, keep=("n",))
-    if length := next((name for name in VIDEO_ONLY_FIELDS if name in body.fields), None):
-        raise InvalidRequestError(f"{length} is for videos; leave it out, or ask POST /v1/videos", field=length)
-    with errors_as_sent(body):
+    if video_field := next((name for name in VIDEO_ONLY_FIELDS if name in body.fields), None):
+        raise InvalidRequestError(f"{video_field} is for videos; leave it out, or ask POST /v1/videos", field=video_field)
+    with errors_as_sent(body):  # errors name a field as the client spelled it
         options = validated(ImageFields, body.fields)
-    passed = _job_fields(body, options)
-    # For idempotency keys, hash the fields as they were sent and without `user`. Any other form would not match stored hashes.
+    passed = _job_fields(body, options)  # the fields that every image's job gets
+    # A request that repeats an idempotency key is compared with the first request by a hash of its fields. Hash the
+    # fields as they were sent, and without `user`. Any other form would not match the hashes that are stored already.
     hashed = _job_fields(sent, options)
     if options.user is not None:
         passed["user"] = options.user[:MAX_USER_LENGTH]  # truncated, not refused: this route was released without a limit

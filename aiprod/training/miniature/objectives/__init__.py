@@ -1,7 +1,9 @@
-"""Map each of the miniature's components to its recipe class and to the function that builds its objective.
+"""List the components of the miniature (the demo model), each with its recipe class and the builder of its objective.
 
-An objective is a network with its loss. Most are those of `training/objectives`, fed with synthetic clips. Those defined here
-need the renderer's ground truth.
+A component is a network or a LoRA. A recipe has its training settings. An objective is a network with its loss.
+
+The miniature trains on synthetic clips, which a renderer draws. Most objectives come from `training/objectives`.
+This package defines the objectives that also need the renderer's ground truth, such as a clip's true camera move.
 """
 
 from typing import Any
@@ -31,15 +33,17 @@ COMPONENTS: dict[str, tuple[Any, Any]] = {
     "denoiser": (RenderedFlowRecipe, flow_objective),
     "upsampler": (DoublingRecipe, upsampler_objective),
     "refiner": (RenderedFlowRecipe, flow_objective),
+    # The next six are control LoRAs, which follow a reference video. In "flow", the reference shows optical flow.
     "canny": (RenderedFlowRecipe, flow_objective),
     "controls": (RenderedFlowRecipe, flow_objective),
     "flow": (RenderedFlowRecipe, flow_objective),
     "depth": (RenderedFlowRecipe, flow_objective),
     "detail": (RenderedFlowRecipe, flow_objective),
     "pose": (RenderedFlowRecipe, flow_objective),
+    # The camera LoRAs of stage 1 and stage 2.
     "patterns": (CameraRecipe, CameraObjective),
     "patterns_refiner": (CameraRecipe, CameraObjective),
-    "distilled": (RenderedDistillationRecipe, distillation_objective),
+    "distilled": (RenderedDistillationRecipe, distillation_objective),  # the LoRA for sampling in few steps
     "temporal_upsampler": (ResamplerRecipe, upsampler_objective),
     "upsampler_3_2": (ResamplerRecipe, upsampler_objective),
     "upsampler_3_4": (ResamplerRecipe, upsampler_objective),
