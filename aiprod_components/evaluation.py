@@ -3,9 +3,11 @@
 The Fréchet distance compares the folders as two distributions. The paired distance compares each video with its
 counterpart, in the order of their names.
 
-Both are computed on the latents of the miniature model's VAE, and on the features of its reward model (there the paired
-distance is called perceptual). These networks know only their procedural training videos; DINOv2 also knows
-photographs. FVD and LPIPS need weights that the user supplies.
+Both distances are computed on the latents of the miniature model's VAE, and again on the features of the miniature's
+reward model. The paired distance on the reward model's features is called "perceptual".
+
+Those two networks were trained only on procedural videos of simple shapes. DINOv2 was trained on photographs, so its
+distances also suit real videos. DINOv2, FVD and LPIPS need weights that the user supplies.
 """
 
 from collections.abc import Callable
@@ -33,9 +35,9 @@ from aiprod_components.models.reward import RewardHead
 from aiprod_components.values import VideoShape
 
 VIDEO_SUFFIXES = (".mp4", ".mov", ".webm")  # file extensions of the videos that are compared
-CLIP_FRAMES = 17  # videos are compared by this many frames at CLIP_FRAME_RATE: their first second
+CLIP_FRAMES = 17  # only the first second of each video is compared: this many frames at CLIP_FRAME_RATE
 CLIP_FRAME_RATE = 16.0
-INPUT_SIDE = 224  # input size of I3D, AlexNet and DINOv2, in pixels
+INPUT_SIDE = 224  # input size of I3D (for FVD), AlexNet (for LPIPS) and DINOv2, in pixels
 DINO_STEP = 4  # DINOv2 sees every fourth frame, since neighbouring frames are nearly equal
 FVD_FRAMES = 16  # frames per clip for FVD, as in papers
 I3D_HINT = "FVD needs the file i3d_torchscript.pt of StyleGAN-V"  # the hint in errors about the I3D weights

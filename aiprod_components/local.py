@@ -15,7 +15,7 @@ from aiprod_components.values import UnenhancedPrompt
 
 
 class NoProgress:
-    """Ignores progress."""
+    """A `Progress` that ignores all updates."""
 
     def advance(self, done: int, total: int) -> None:
         pass
@@ -48,11 +48,15 @@ def run_plan(
     watch: Callable[[Step], Progress] = lambda step: NoProgress(),
     warn: Callable[[str], None] = lambda warning: None,
 ) -> Any:
-    """Run the steps in order and return the last one's result. `watch` returns the progress that a step reports to."""
+    """Run the steps in order, and return the result of the plan's output step.
+
+    `watch` is called for each step that runs, and returns the `Progress` object for that step.
+    """
     results: dict[str, Any] = {}
     for step in plan.steps:
-        call = fill(step.call, results)
-        # Some `DenoiseAgain` calls know their result without computing anything; the stage is then not called.
+        call = fill(step.call, results)  # replaces references to earlier steps with their results
+        # A `DenoiseAgain` call tries for a better draft. If the best draft so far is good enough, `answer` returns
+        # that draft, and the stage is not called.
         known = call.answer() if isinstance(call, DenoiseAgain) else None
         results[step.name] = stages[step.stage_id].run(call, watch(step)) if known is None else known
         if isinstance(result := results[step.name], UnenhancedPrompt):

@@ -1,4 +1,4 @@
-"""Supervise a long run: restart it when a clip or a cache entry is damaged, and warn when it makes no progress."""
+"""Supervise a long training run: restart it after a damaged clip or cache file, and warn when it makes no progress."""
 
 import gc
 import threading
@@ -15,8 +15,8 @@ from aiprod_components.errors import DamagedCacheError, DecoderKilledError, Inva
 
 T = TypeVar("T")
 
-# A hang is reported after a pause without progress that is at least SILENT_SECONDS long, and also SILENT_FACTOR times
-# as long as the longest earlier pause, such as one for making samples.
+# A run is reported as hung when its time without progress reaches both SILENT_SECONDS and SILENT_FACTOR times its
+# longest earlier pause. The factor allows for pauses that are normal for this run, such as for generating sample videos.
 SILENT_SECONDS = 900.0
 SILENT_FACTOR = 5
 
@@ -24,8 +24,9 @@ SILENT_FACTOR = 5
 def retry_after_damage(plan_and_train: Callable[[], T], watcher: Watcher) -> T:
     """Call `plan_and_train`, and call it again whenever a damaged clip or cache file makes it fail.
 
-    Planning again leaves out a damaged clip, and encodes whatever the cache lacks. An error that occurs a second time
-    is raised.
+    `plan_and_train` begins by checking the clips. So a new call leaves out a damaged clip, and encodes the clips that
+    are missing from the cache. If the same error message occurs a second time, the error is raised.
+    `watcher` shows the run's messages and progress bars to the user.
     """
     seen = set[str]()
     while True:
@@ -36,7 +37,7 @@ def retry_after_damage(plan_and_train: Callable[[], T], watcher: Watcher) -> T:
                 raise
             seen.add(error.message)
             watcher.warn(f"{error.message}. The run checks its clips again, and resumes from its last checkpoint")
-        # Free this attempt's GPU memory. Otherwise the next plan would count it as used by another program.
+        # Free the failed call's GPU memory. Otherwise the next call would plan as if another program held that memory.
         gc.collect()
         torch.cuda.empty_cache()
 

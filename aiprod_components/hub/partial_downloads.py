@@ -12,25 +12,30 @@ from pathlib import Path
 
 from aiprod_components.files.file_changes import FileSnapshot
 
-QUIET_SECONDS = 20.0  # min time without a write before deletion; twice huggingface_hub's timeout for a silent connection
+# A partial file is deleted only after this long without a write. This is twice huggingface_hub's timeout for a
+# silent connection.
+QUIET_SECONDS = 20.0
 POLL_SECONDS = 0.2  # interval between two checks of a partial file
 
 
 def delete_partial_downloads(repository: Path) -> int:
-    """Delete the partial files of dead downloads. Return the bytes that running downloads of this repository have written.
+    """Delete the partial files of dead downloads. Return the bytes in the repository's remaining partial files.
 
-    `repository` is its folder in the cache. After a download has just been killed, this waits up to `QUIET_SECONDS`.
+    `repository` is the repository's folder in the cache. If a download has just been killed, this function waits up
+    to `QUIET_SECONDS`.
     """
     began = time.time()
-    # Other repositories are cleaned too, but only of files with a random part in their names. The others come from
-    # older versions of huggingface_hub, which resume them.
-    others = repository.parent.glob("models--*/blobs/*.????????.incomplete")
-    parts = {part: FileSnapshot([part]) for part in (*repository.glob("blobs/*.incomplete"), *others)}
-    for part, seen in parts.items():
-        with suppress(OSError):  # already deleted, or another user's
-            quiet_at = min(part.stat().st_mtime, began) + QUIET_SECONDS
-            while not _is_locked(part) and seen.find_changed() is None:
-                if time.time() >= quiet_at:
+    # Other repositories are cleaned too, but there only the names HASH.RANDOM.incomplete are matched. A file
+    # without RANDOM comes from an older version of huggingface_hub, which can resume that download.
+    in_any_repository = repository.parent.glob("models--*/blobs/*.????????.incomplete")
+    # A snapshot records a file's present state, so that a later write can be noticed.
+    snapshots = {part: FileSnapshot([part]) for part in (*repository.glob("blobs/*.incomplete"), *in_any_repository)}
+    for part, snapshot in snapshots.items():
+        with suppress(OSError):  # the file is already deleted, or belongs to another user
+            # `min` bounds the wait if the file's modification time lies in the future.
+            delete_at = min(part.stat().st_mtime, began) + QUIET_SECONDS
+            while not _is_locked(part) and snapshot.find_changed() is None:
+                if time.time() >= delete_at:
                     part.unlink()
                     break
                 time.sleep(POLL_SECONDS)
@@ -42,7 +47,7 @@ def _is_locked(part: Path) -> bool:
     lock = repository.parent / ".locks" / repository.name / f"{part.name.partition('.')[0]}.lock"
     try:
         with lock.open("rb") as file:
-            # Shared, or two concurrent checks would mistake each other for writers.
+            # Take a shared lock. With exclusive locks, two concurrent checks would mistake each other for writers.
             fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
     except OSError as error:  # other errors: there is no lock file, or the file system has no locks
         return isinstance(error, BlockingIOError)
@@ -52,5 +57,6 @@ def _is_locked(part: Path) -> bool:
 def _count_bytes(part: Path) -> int:
     with suppress(FileNotFoundError):
         status = part.stat()
+        # A sparse file is longer than what has been written to it. `st_blocks` counts stored blocks of 512 bytes.
         return min(status.st_size, 512 * status.st_blocks)
     return 0

@@ -1,6 +1,7 @@
 """Validate uploaded audio, and read it as stereo samples of a given rate and length.
 
-The sandbox decodes the bytes (`readers/audio_probe.py`); this process sees only numbers and samples.
+An upload is untrusted, so a sandboxed child process decodes it (`readers/audio_probe.py`). This process receives only
+metadata and blocks of decoded samples.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -23,10 +24,11 @@ DEFAULT_FIELD = "sound"  # the request field that errors name when the caller gi
 UNREADABLE_HINT = "make it shorter, or save it again as wav"  # the hint in errors about a file that cannot be read
 STEREO = 2  # number of channels
 OUTPUT_SAMPLE_RATE = 48_000  # sample rate of uploaded audio in a finished video
-# A gap between two blocks that is longer than this many seconds is silence; shorter gaps come from coarse timestamps.
+# If the timestamps of two decoded blocks leave a gap longer than this, the gap is filled with silence. A shorter gap
+# comes from coarse timestamps, and is closed.
 MIN_PAUSE_SECONDS = 0.05
-MARGIN_SECONDS = 1.0  # seconds that are read beyond those asked for, since resampling looks ahead
-# For each sample format: the NumPy type, the value of silence, and the distance from silence to full scale.
+MARGIN_SECONDS = 1.0  # extra audio that is read after the requested end, since resampling looks ahead
+# For each of FFmpeg's sample formats: the NumPy type, the value of silence, and the distance from silence to full scale.
 SAMPLE_FORMATS: dict[str, tuple[type, float, float]] = {
     "u8": (np.uint8, 128.0, 128.0),
     "s16": (np.int16, 0.0, 2.0**15),
@@ -38,12 +40,12 @@ Samples = Float[np.ndarray, "_ _"]
 
 
 class AudioBlock(NamedTuple):
-    """Consecutive decoded samples (channels x samples), with FFmpeg's channel layout, the sample rate, and the start in seconds."""
+    """A run of consecutive decoded samples."""
 
-    samples: Samples
-    layout: str
-    rate: int
-    start: float
+    samples: Samples  # channels x samples
+    layout: str  # FFmpeg's channel layout, such as "stereo"
+    rate: int  # samples per second
+    start: float  # the time of the first sample, in seconds
 
     @property
     def seconds(self) -> float:
@@ -51,7 +53,7 @@ class AudioBlock(NamedTuple):
 
 
 def check_audio(data: bytes, *, field: str) -> InputAudio:
-    """Check uploaded audio and decode its beginning. Raises InvalidMediaError naming the field and the way out."""
+    """Check uploaded audio by decoding its beginning. Raises InvalidMediaError, which names the request's `field`."""
     task = audio_task(data, field=field)
     with read_in_sandbox([task], limits=CHECK_LIMITS) as answers:
         return audio_from_answer(task, answers)
@@ -59,7 +61,7 @@ def check_audio(data: bytes, *, field: str) -> InputAudio:
 
 def audio_task(data: bytes, *, field: str) -> Task:
     """Return the sandbox task that checks uploaded audio."""
-    return Task("check_audio", field, data, UNREADABLE_HINT, {})
+    return Task("check_audio", field, data, UNREADABLE_HINT, {})  # the reader `check_audio` takes no further arguments
 
 
 def audio_from_answer(task: Task, answers: Answers) -> InputAudio:

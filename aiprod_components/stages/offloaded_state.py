@@ -13,8 +13,11 @@ from torch import Tensor
 class OffloadedState:
     """A sampler state whose tensors are in RAM. CPU tensors are not copied.
 
-    Any rank can restore it: each rank sees only its own GPU, so the device has the same name on all ranks.
-    With `has_values=False` only the tensors' shapes are stored. Such a state shows a request's progress, but cannot be restored.
+    In a replica with several GPUs, any rank can restore the state. Each rank sees only its own GPU, so a recorded device
+    such as `cuda:0` is valid on all ranks.
+
+    With `has_values=False`, only the tensors' shapes are stored. Such a state still tells how many sampler steps are
+    done, but cannot be restored.
     """
 
     def __init__(self, state: Any, *, has_values: bool = True) -> None:
@@ -33,22 +36,22 @@ class OffloadedState:
 
     @contextmanager
     def restored_on_side_stream(self) -> Iterator[Any]:
-        """Restore the state for a short computation whose result goes to the host.
+        """Yield the restored state, for a short computation whose result is copied to the CPU.
 
-        On a GPU this uses a separate CUDA stream, so its copies do not wait for another video's step.
+        On a GPU, the `with` block runs on a separate CUDA stream. So its copies do not wait for another video's step.
         """
         gpu = next((device for device in self._devices if device.type == "cuda"), None)
         with nullcontext() if gpu is None else torch.cuda.stream(_side_stream(gpu)):
             yield self.restore()
 
 
-@cache  # each stream keeps the memory that it has used
+@cache  # reuse one stream per GPU: PyTorch caches freed memory per stream, so each new stream would hold more memory
 def _side_stream(device: torch.device) -> Any:
     return torch.cuda.Stream(device)
 
 
 def _with_tensors(value: Any, change: Callable[[Tensor], Tensor]) -> Any:
-    """Return the value with each of its tensors changed, always in the same order."""
+    """Return the value with `change` applied to each tensor inside it. Tensors are always visited in the same order."""
     if isinstance(value, Tensor):
         return change(value)
     if type(value) in (tuple, list):

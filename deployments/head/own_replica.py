@@ -1,4 +1,4 @@
-"""Read this process's own replica context from Serve: its id, its index among the replicas, and its deployment's options."""
+"""Ask Serve about the replica that this process runs: its id, its index, and its deployment's options."""
 
 import os
 from typing import Any
@@ -21,6 +21,7 @@ def replica_context() -> ReplicaContext | None:
 def deployment_options() -> Any:
     """Return the options of this replica's deployment, or None outside of Serve."""
     context = replica_context()
+    # The options are in a private attribute of the context. `ray_internals` holds that attribute's name.
     return None if context is None else getattr(context, ray_internals.deployment_config)
 
 
@@ -31,9 +32,14 @@ def replica_id() -> str:
 
 
 def replica_rank() -> tuple[int, int]:
-    """Return this replica's index in its deployment (Serve's "rank", unrelated to GPU ranks), and the number of replicas."""
+    """Return this replica's index in its deployment, and the deployment's number of replicas.
+
+    Serve calls the index a "rank". It is unrelated to the ranks of a replica that spans several GPUs.
+    """
     context = replica_context()
-    rank = None if context is None else getattr(context.rank, "rank", None)  # None while the replica starts
+    # `context.rank` is an object whose field `rank` is the index. There is no index yet while the replica starts.
+    rank = None if context is None else getattr(context.rank, "rank", None)
     if context is None or rank is None:
-        return 0, 1
+        return 0, 1  # act as the only replica
+    # `world_size` is Serve's number of replicas. The number that is returned must always exceed the index.
     return rank, max(context.world_size or 0, rank + 1)

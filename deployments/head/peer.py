@@ -23,21 +23,26 @@ POLL_SECONDS = 2.0  # interval between lookups of a deployment that does not exi
 
 
 def connect_handle(handle: DeploymentHandle) -> DeploymentHandle:
-    """Return the handle with its router created. This blocks on the head; otherwise the first call would block the event loop."""
-    # Serve records this usage tag when a response is first passed to another call. Recording asks the head, so do it now.
+    """Return a connected handle, by creating its router now.
+
+    This blocks until the head answers. Otherwise the handle's first call would block the event loop.
+    """
+    # Serve's usage statistics note the first time that a response is passed to another call. Writing that note
+    # queries the head, so write it now. "1" is the value that marks a feature as used.
     ray_internals.passed_response_tag.load().record("1")
-    return handle.options()
+    return handle.options()  # creates the router as a side effect
 
 
 class PeerDeployment:
-    """Looks up a deployment of the API in its own thread, until the deployment exists.
+    """Looks up a deployment of the application `api` in a background thread, and retries until the deployment exists.
 
-    Create it at startup, while the head is up.
+    Create this object at startup, while the head is up.
     """
 
     def __init__(self, name: str) -> None:
         self._found = Future[DeploymentHandle]()
-        self._found.set_running_or_notify_cancel()  # so that a caller who gives up does not cancel it
+        # A running future cannot be cancelled. So a caller that stops waiting does not cancel it for other callers.
+        self._found.set_running_or_notify_cancel()
         threading.Thread(target=self._find, args=[name], name=f"find-{name}", daemon=True).start()
 
     async def handle(self) -> DeploymentHandle:
@@ -45,11 +50,12 @@ class PeerDeployment:
         return self._found.result() if self._found.done() else await asyncio.wrap_future(self._found)
 
     def _find(self, name: str) -> None:
-        while ray.is_initialized():  # otherwise Serve would start a cluster
+        while ray.is_initialized():  # without a running Ray, the lookup would start a new cluster
             try:
-                # Serve gives one handle to the whole process, and its proxy breaks if that one was connected here first.
-                own = copy.copy(serve.get_deployment_handle(name, app_name=API))
-                self._found.set_result(connect_handle(own))
+                # Serve caches one handle per deployment for the whole process. Serve's proxy breaks if it finds that
+                # handle already connected, so connect a copy.
+                own_handle = copy.copy(serve.get_deployment_handle(name, app_name=API))
+                self._found.set_result(connect_handle(own_handle))
                 return
             except (RayError, RayServeException, KeyError):  # KeyError: no such deployment
                 time.sleep(POLL_SECONDS)

@@ -1,4 +1,4 @@
-"""Build the URLs of signed links, which open a video without an API key, below the server's `base_url`."""
+"""Build signed URLs, which give access to a video without an API key. Each URL begins with the server's `base_url`."""
 
 from urllib.parse import urlencode
 
@@ -14,7 +14,10 @@ def links_object(
     *,
     caller: Caller,
 ) -> VideoLinks:
-    """Return a signed URL for each "target" that a link can open: the video's files, its stream and its events."""
+    """Return the API's response with a signed URL for each "target": the video's files, its stream and its events.
+
+    `link` names the video and the time of expiry. `links` is the signer, which makes a token for each target.
+    """
 
     def signed_url(target: str) -> str:
         token = links.sign(link, target, key_id=caller.key_id)
@@ -24,7 +27,7 @@ def links_object(
         id=link.video_id,
         object="video.links",
         expires_at=link.expires_at,
-        ends_with_key=link.expires_at == caller.key_expires_at,
+        ends_with_key=link.expires_at == caller.key_expires_at,  # whether the URLs expire together with the API key
         video=signed_url("video"),
         thumbnail=signed_url("thumbnail"),
         spritesheet=signed_url("spritesheet"),
@@ -43,6 +46,7 @@ def file_url(base_url: str, links: Links, video_id: str, *, caller: Caller) -> s
 
 
 def _url(base_url: str, video_id: str, target: str, **query: str) -> str:
+    # All of a video's files (VARIANTS) share the route `content`. `?variant=` selects a file other than the video itself.
     route = "content" if target in VARIANTS else target
     if route == "content" and target != "video":
         query = {"variant": target, **query}

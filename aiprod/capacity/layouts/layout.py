@@ -11,16 +11,16 @@ from aiprod.capacity.slo import Slo
 
 LayoutForm = Literal["shared", "pools"]  # "shared": all stages in one process; "pools": a deployment for each stage
 HOST_BOTTLENECK = "host"  # the value of `Layout.bottleneck` when the GPUs wait for the CPUs to encode video files
-TARGET_GPU_UTILIZATION = 0.95  # target GPU utilization; a layout below it gives the reason in `Layout.limit`
+TARGET_GPU_UTILIZATION = 0.95  # if a layout's GPUs are less busy than this, `Layout.limit` explains why
 MAX_THREADS = 8  # max CPU threads of a replica that has a GPU
 
 
 @dataclass(frozen=True)
 class Machine:
-    """The single machine that has all GPUs: its cores, and the bytes of RAM available for weights."""
+    """The CPU cores and RAM to plan with when all GPUs are in one machine. The defaults mean no limit."""
 
     cores: float = math.inf
-    ram: float = math.inf
+    ram: float = math.inf  # the bytes of RAM that weights may take
 
 
 class StageId(NamedTuple):
@@ -35,20 +35,24 @@ class StageId(NamedTuple):
 
 @dataclass(frozen=True)
 class Deployment:
-    """A planned Serve deployment, with at most one replica on each GPU.
+    """A planned Serve deployment. Each GPU runs at most one of its replicas.
 
-    stage_ids    the stages that it serves: the same stage of one or more families, or all stages of a shared process
-    replicas     the replica count in each pool that it may use; empty for a stage whose weights are missing
-    gpus         `num_gpus` of a replica; 0 if it runs beside a multi-GPU replica, which has reserved the whole GPU
+    A GPU may also run replicas of other deployments. For example, a VAE decoder may borrow one of the GPUs that a
+    multi-GPU denoiser has reserved.
+
+    stage_ids    the stages that the deployment serves: the same stage of one or more families, or all stages of a
+                 shared process
+    replicas     the number of replicas, by the name of the GPU pool; empty for a stage whose weights are missing
+    gpus         Ray's `num_gpus` for a replica; 0 if the replica borrows a GPU of a multi-GPU replica
     busy         the fraction of the time for which a replica uses its GPU
-    gpu_indices  the GPUs that it runs on, numbered consecutively across the user's pools
-    swaps_gpus   whether autoscaling can move its pool's GPUs between it and other deployments
-    budget       bytes of GPU memory that a VAE's tiles may take
-    batch        the max batch size that leaves enough memory for the other replicas on its GPU
-    loaded       bytes of weights that a replica reads when it starts
-    ranks        the number of GPUs of one replica, which divides them among its videos at each step
-    positions    if it runs beside a multi-GPU replica: which of that node's GPUs it may use
-    is_shared    whether its process has several stages of a model, which compute one at a time
+    gpu_indices  the GPUs that the replicas run on; the GPUs of all the user's pools are numbered consecutively
+    swaps_gpus   whether autoscaling can move a pool's GPUs between this deployment and other deployments
+    budget       the bytes of GPU memory that a VAE's tiles may take
+    batch        the max batch size that leaves enough memory for the other replicas on the same GPU
+    loaded       the bytes of weights that a replica reads when it starts
+    ranks        the number of GPUs of one replica; at each sampler step, the replica divides them among its videos
+    positions    for replicas that borrow GPUs of a multi-GPU replica: the indices of those GPUs within the node
+    is_shared    whether a replica holds several stages of a model, which compute one at a time
     """
 
     name: str

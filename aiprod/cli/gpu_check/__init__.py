@@ -1,6 +1,7 @@
 """Implement `aiprod doctor --gpu`: run each check of `checks.py` on the GPUs in a child process, and write one report.
 
-This process never touches a GPU. So a check that crashes or hangs ends only its own process, and the next check gets a new one.
+The parent process never touches a GPU. So a check that crashes or hangs ends only the child process, and the next
+check gets a new child.
 """
 
 import hashlib
@@ -29,7 +30,7 @@ if TYPE_CHECKING:
 
 CHECKER = f"{__name__}.checks:Checker"  # the class that the child process instantiates
 TIMEOUT = 600.0  # seconds for one check; compiling takes minutes
-MODEL_TIMEOUT_FACTOR = 6  # factor on TIMEOUT for a check of --model, which loads real weights and makes a whole video
+MODEL_TIMEOUT_FACTOR = 6  # a check of --model may take this many times TIMEOUT: it loads real weights and makes a whole video
 # Matches the names of environment variables whose values the report must not show.
 SECRET_VARIABLE = re.compile("KEY|TOKEN|SECRET|PASSWORD|PEPPER|CREDENTIAL", re.IGNORECASE)
 MIN_SECRET_LENGTH = 6  # characters; a shorter value, such as `false`, is a setting and is not redacted
@@ -40,7 +41,7 @@ class Report:
     """Holds the content of the report file."""
 
     machine: Machine | None = None
-    fault: str | None = None  # why no check could run
+    fault: str | None = None  # the error that kept all checks from running, if any
     seconds: float = 0.0  # the duration of all checks so far
     checks: list[Result] = field(default_factory=list[Result])
     card: MeasuredGPU | None = None  # the speeds of the first GPU that was measured
@@ -61,7 +62,7 @@ class Report:
         return self.fault or ", ".join(f"{counts[verdict]} {verdict}" for verdict in (PASSED, FAILED, SKIPPED))
 
     def record(self) -> dict[str, Any]:
-        """Return the report as JSON, without the user's folder, the machine's name and the secrets of the environment."""
+        """Return the report as a dict for JSON. The home folder, the host name and secret environment values are redacted."""
         gpu_speeds = None if self.card is None else self.card.model_dump()
         record = _redacted(asdict(self) | {"card": gpu_speeds})
         # The checksum tells a later run whether the user has edited the file.

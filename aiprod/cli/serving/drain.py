@@ -23,25 +23,28 @@ from aiprod_components.errors import UnavailableError
 if TYPE_CHECKING:
     from deployments.head.drain import DrainState
 
-CONFIRM_SECONDS = 60.0  # time for all dispatchers to confirm the request
+CONFIRM_SECONDS = 60.0  # max wait until all dispatchers confirm that they have seen the drain request
 API_SECONDS = 15.0  # the timeout of one HTTP request
-POLL_SECONDS = 1.0  # between two checks of the dispatchers' state
+POLL_SECONDS = 1.0  # interval between two checks of the dispatchers' state
 RAY_NODE_VARIABLES = ("RAY_ADDRESS", "RAY_AUTH_MODE", "RAY_AUTH_TOKEN")  # environment variables that indicate a node of a Ray cluster
 THIS_MACHINE = ("auto", "localhost", "127.0.0.1", "::1")  # the hosts, in a URL or a Ray address, that mean this machine
 
-# Returns how many jobs the dispatchers are still working on, or None until all of them have confirmed the request.
+# A function that returns how many jobs the dispatchers are still working on. It returns None until all dispatchers
+# have confirmed the drain request.
 CountJobs = Callable[[], int | None]
 
 
 def drain(
-    undo: Annotated[bool, typer.Option("--undo", help="Claim jobs again.")] = False,
-    wait: Annotated[bool, typer.Option("--wait", help="Return when the dispatchers hold no job.")] = False,
+    undo: Annotated[bool, typer.Option("--undo", help="End the drain, so that the server starts queued jobs again.")] = False,
+    wait: Annotated[bool, typer.Option("--wait", help="Wait until the server has finished its running jobs.")] = False,
     server: ServerUrl = None,
     as_json: AsJson = False,
 ) -> None:
-    """Let a server finish its jobs, and leave new ones to its next start or to another cluster.
+    """Let a server finish its running jobs, and start no new ones.
 
-    Its API goes on answering. If that asks for keys, this needs one with the scope operator.
+    The API keeps answering. New jobs wait for the server's next start, or for another cluster.
+
+    If the API requires keys, this command needs a key with the scope `operator`.
     On a node of a Ray cluster, the cluster's RAY_AUTH_TOKEN is enough.
     """
     with json_result(as_json) as record, _set_draining(server, is_draining=not undo) as count_jobs:
@@ -58,7 +61,7 @@ def drain(
 @contextmanager
 def _set_draining(server: str | None, *, is_draining: bool) -> Iterator[CountJobs]:
     """Turn draining on or off, and yield a function that counts the remaining jobs."""
-    with Client(server, timeout=API_SECONDS, retries=Retries(most=1)) as client:
+    with Client(server, timeout=API_SECONDS, retries=Retries(most=1)) as client:  # at most one retry
         if server is None and _is_ray_node() and not _can_drain_this_node(client):
             yield from _drain_through_ray(is_draining)
         else:

@@ -1,5 +1,8 @@
 """Implement `aiprod capacity`, which places models on GPUs, plans replicas for a latency goal, and measures stage times.
 
+The command has two modes. By default it chooses a layout: which stages run on which GPUs. If the file of --pools
+already assigns stages to pools, it only chooses the number of replicas that meets the latency goal (the SLO).
+
 The server's modules are imported inside the commands, since importing Ray takes seconds.
 """
 
@@ -31,9 +34,10 @@ TIMES = EXAMPLES / "times.yaml"
 POOLS = EXAMPLES / "pools.yaml"
 SLO = "p95=60s"
 SLO_HELP = f"The latency to keep, such as p95=60s,p50=20s. [default: {SLO} for pools that name their stages]"
+# In --gpus, the path of a file that `aiprod doctor --gpu` has written can stand in place of a GPU's name.
 GPUS_HELP = "The GPUs to lay out, such as H100:8,L4:2, or H100:8@2.50 with a price. A report of `doctor --gpu` can replace a name."
 
-capacity = group("capacity", help="Lay models out on GPUs, or plan the replicas that keep a latency.")
+capacity = group("capacity", help="Place models on GPUs, or plan the replicas that meet a latency goal.")
 
 TrafficFile = Annotated[Path | None, typer.Option("--traffic", help="The traffic to plan for: a YAML file, see docs/clusters/capacity.md.")]
 Output = Annotated[Path | None, typer.Option("--output", "-o", help="Write the planned serve config to this file.")]
@@ -41,17 +45,17 @@ Config = Annotated[Path, typer.Option("--config", help="The serve config to star
 
 
 @capacity.callback(invoke_without_command=True, no_args_is_help=False)
-@shipped_configs(warn)
+@shipped_configs(warn)  # for a model that cannot be downloaded, plan with the configs that ship with this package
 def plan(
     context: typer.Context,
-    model: Annotated[list[str] | None, typer.Option(help="A model to lay out. Can be repeated. [default: the config's]")] = None,
+    model: Annotated[list[str] | None, typer.Option(help="A model to place. Can be repeated. [default: the models of --config]")] = None,
     gpus: Annotated[str | None, typer.Option(help=GPUS_HELP)] = None,
     arg: ModelsArg = None,
     request: TypicalRequestFields = None,
-    server: Annotated[str | None, typer.Option(metavar="URL", help="Size the layout by the receipts of this server's videos.")] = None,
+    server: Annotated[str | None, typer.Option(metavar="URL", help="Plan from the requests and times of this server's past jobs.")] = None,
     traffic: TrafficFile = None,
     slo: Annotated[str | None, typer.Option(help=SLO_HELP)] = None,
-    times: Annotated[Path, typer.Option(help="The times of the stages: a YAML file.")] = TIMES,
+    times: Annotated[Path, typer.Option(help="How long each stage takes: a YAML file.")] = TIMES,
     pools: Annotated[Path, typer.Option(help="The hardware and its prices: a YAML file.")] = POOLS,
     config: Config = DEFAULT_CONFIG,
     output: Output = None,

@@ -1,4 +1,4 @@
-"""Map a pool's GPU model to the node labels by which Kubernetes finds such nodes, on each cloud provider."""
+"""List the Kubernetes node labels that identify each GPU model, so that a pool's pods run on nodes with the right GPU."""
 
 from typing import Any
 
@@ -6,11 +6,13 @@ from aiprod.capacity.gpus import BARE_SIZE, SIZE, find_gpu
 
 # The keys of node labels that describe a GPU.
 DISCOVERY = "nvidia.com/gpu.product"  # set by NVIDIA's GPU feature discovery
-MEMORY = "nvidia.com/gpu.memory"  # also set by it, in MiB
+MEMORY = "nvidia.com/gpu.memory"  # the GPU's memory in MiB; also set by GPU feature discovery
 GKE = "cloud.google.com/gke-accelerator"
 KARPENTER = "karpenter.k8s.aws/instance-gpu-name"
 EKS = "eks.amazonaws.com/instance-gpu-name"  # EKS in Auto Mode
-MIN_REPORTED_FRACTION = 0.9  # a GPU reports at least this fraction of its nominal memory; error correction takes some
+# The label MEMORY shows at least this fraction of a GPU's nominal memory. It can show less than all, since error
+# correction (ECC) takes some memory.
+MIN_REPORTED_FRACTION = 0.9
 
 # For each GPU model, the values that each label may have on a node with that GPU.
 LABELS: dict[str, dict[str, list[str]]] = {
@@ -18,7 +20,7 @@ LABELS: dict[str, dict[str, list[str]]] = {
     "RTX 4090": {DISCOVERY: ["NVIDIA-GeForce-RTX-4090"]},
     "RTX 5090": {DISCOVERY: ["NVIDIA-GeForce-RTX-5090"]},
     "L40S": {DISCOVERY: ["NVIDIA-L40S"], KARPENTER: ["l40s"], EKS: ["l40s"]},
-    # No AWS labels for the A100: there both memory sizes have the same name.
+    # The A100 has no KARPENTER or EKS entry, since AWS gives the 40 GB and the 80 GB model the same name.
     "A100": {
         DISCOVERY: ["NVIDIA-A100-SXM4-80GB", "NVIDIA-A100-80GB-PCIe"],
         GKE: ["nvidia-a100-80gb"],

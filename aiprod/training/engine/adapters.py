@@ -1,4 +1,4 @@
-"""Attach trainable LoRA adapters to a network's layers. The layers stay frozen, in whatever precision and on whatever device."""
+"""Attach trainable LoRA adapters to a network's layers. The layers stay frozen, and keep their precision and device."""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -16,7 +16,9 @@ from aiprod_components.lora.weight_changes import LowRank
 class Adapter(nn.Module):
     """Holds the two LoRA factors of one layer. `up` starts at zero, so a new adapter does not change the layer's output.
 
-    If `down` is given, it is frozen and only `up` is trained. `stack` is (N,) for N independent LoRAs, or () for one.
+    If `down` is given, it is frozen and only `up` is trained.
+
+    `stack` is the leading shape of both factors: (N,) holds N independent LoRAs, and () holds a single LoRA.
     """
 
     down: Tensor
@@ -25,6 +27,7 @@ class Adapter(nn.Module):
         super().__init__()
         outputs, *input_shape = layer.weight.shape
         if down is None:
+            # The standard deviation is 1 / sqrt(fan-in). `layer.weight[0]` has one weight for each input.
             self.down = nn.Parameter(torch.randn(*stack, rank, *input_shape) * layer.weight[0].numel() ** -0.5)
         else:
             self.register_buffer("down", down)
@@ -39,9 +42,13 @@ class Adapters(nn.Module):
     ) -> None:
         """Freeze the network, and attach adapters to the layers whose name matches the regex `modules`, or is in `fixed`.
 
-        `fixed` maps layer names to frozen `down` factors, so those adapters react only to the given directions of
-        their input. With `stack=(N,)`, each linear layer gets N LoRAs, and the caller sets `self.chosen` to the LoRA
-        index for each row of a batch. Raises InvalidRequestError if no layer matches.
+        `fixed` maps layer names to `down` factors that are not trained. Such an adapter reacts only to the part of
+        the layer's input that lies along the rows of its `down`.
+
+        With `stack=(N,)`, each chosen linear layer gets N LoRAs. Before a forward pass, the caller then sets
+        `self.chosen` to a list that has the index of one LoRA for each sample of the batch.
+
+        Raises InvalidRequestError if no layer matches.
         """
         super().__init__()
         network.requires_grad_(False)

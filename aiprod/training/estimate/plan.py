@@ -1,9 +1,11 @@
 """Adapt a pretraining recipe to a GPU's memory and to a time budget.
 
-Memory decides `checkpointing`, `offloaded` and each part's micro-batch size (`at_once`). A time budget decides the resolution
-and the number of steps. Settings that the user gave are never changed.
+A new model is trained in "parts". A part is a network such as the VAE, or one of the five "phases" in which the
+denoiser is trained.
 
-A "part" is one network or training phase of the new model. The "phases" are the parts that train the denoiser.
+The GPU's memory decides three memory settings: `checkpointing` (activation checkpointing), `offloaded` (offloading to
+RAM) and each part's `at_once` (its micro-batch size). A time budget decides the resolution and the number of steps.
+Settings that the user gave are never changed.
 """
 
 from collections.abc import Iterator, Mapping
@@ -25,29 +27,33 @@ from aiprod.training.pretrain.sizes import SIZES
 from aiprod.training.pretrain.times import parse_duration
 from aiprod_components.errors import InvalidRequestError
 
-# With a time budget, the planner chooses the largest resolution at which the phases still get this many epochs, and
-# this fraction of their default steps.
+# With a time budget, the planner chooses the largest resolution at which the phases get enough training. Enough is
+# all of their default steps, or else both of these minimums: a number of epochs, and a fraction of the default steps.
 MIN_EPOCHS = 2.0
 MIN_STEPS_FRACTION = 0.1
-WIDTH_STEP = 128  # pixels between the widths that are tried; at multiples of 64, stage 1's latent rows divide evenly into patches
+# The step between the widths that are tried, in pixels. It is a multiple of 64, so that the width of stage 1's latents
+# divides evenly into patches.
+WIDTH_STEP = 128
 MIN_WIDTH = 256  # smallest width that is tried, in pixels
-MEMORY_SAFETY_FACTOR = (
-    1.15  # safety factor on the estimated memory of a micro-batch of several clips; a smaller micro-batch is hardly slower
-)
-MAX_CHECKPOINT_TIME_FRACTION = 0.03  # max fraction of the time for checkpoints and the validation loss
-MAX_CHECKPOINT_INTERVAL = 4 * 3600  # max seconds between two checkpoints
-STEP_SCALE_BOUNDS = (1e-6, 1e6)  # bounds of the binary search for the factor by which all parts' default steps are multiplied
-SEARCH_ITERATIONS = 16  # iterations of that search
-UNSCALED_PARTS = ("preview",)  # parts that never get more than their default steps: more do not improve a least-squares fit
+# When the planner puts several clips into a micro-batch, it multiplies the estimated memory by this factor. The caution
+# costs little, since a smaller micro-batch is hardly slower.
+MEMORY_SAFETY_FACTOR = 1.15
+MAX_CHECKPOINT_TIME_FRACTION = 0.03  # max fraction of the run's time for saving checkpoints and computing the validation loss
+MAX_CHECKPOINT_INTERVAL = 4 * 3600  # max seconds between two saved checkpoints
+# To fill a time budget, the default steps of all parts are multiplied by one factor. A binary search finds that factor.
+STEP_SCALE_BOUNDS = (1e-6, 1e6)  # the smallest and the largest factor
+SEARCH_ITERATIONS = 16
+# Parts that never get more than their default steps. The preview is a least-squares fit, which more steps do not improve.
+UNSCALED_PARTS = ("preview",)
 # If the user gives one of these settings, the memory settings are chosen from scratch. Otherwise the recipe's memory
-# settings may only change towards using less memory.
+# settings may only change towards using less memory. `card` names the GPU to plan for.
 GPU_SETTINGS = {"card", "memory", "time", "device"}
 
 
 def fit_recipe(recipe: ModelRecipe, footage: Footage | None, user_settings: Mapping[str, Any], *, workers: int = 1) -> ModelRecipe:
     """Adapt a recipe to its GPU, and to its `time` budget if the user gave one.
 
-    `footage` is the checked clips. It may be None if the recipe states their total length as `hours`. Raises
+    `footage` describes the user's training clips. It may be None if the recipe's `hours` states their total length. Raises
     InvalidRequestError if the user's settings do not fit the GPU or the time.
     """
     planner = _Planner(choose_target(recipe, workers=workers), footage, expand_camera_settings(user_settings))

@@ -21,26 +21,31 @@ class _ComponentField(BaseModel):
 
 
 def read_recipe(path: str | Path, overrides: Iterable[str] = ()) -> tuple[Any, Any]:
-    """Read a recipe, and apply overrides such as `schedule.steps=100`. Return it with the function that builds its objective.
+    """Read a recipe, and apply overrides such as `schedule.steps=100`.
+
+    Return the recipe, and the function that builds the recipe's training objective.
 
     Raises InvalidRequestError naming the file, the line and the field that is wrong.
     """
     file = read_yaml(path)
-    correct_slips(file.content, _ComponentField)  # corrects unambiguous slips in place, before `component` is looked up
+    # Correct small mistakes in place, such as `Component` for `component`, before that key is looked up.
+    correct_slips(file.content, _ComponentField)
     component = file.content.get("component") if isinstance(file.content, dict) else None
     if component not in COMPONENTS:
-        other = "; if this is another trainer's config, name the folder of your clips instead" if component is None else ""
+        hint = "; if this is another trainer's config, name the folder of your clips instead" if component is None else ""
         raise InvalidRequestError(
-            f"{path}: line {file.line_of(['component'])}: component must be one of {', '.join(COMPONENTS)}, got {shown(component)}{other}",
+            f"{path}: line {file.line_of(['component'])}: component must be one of {', '.join(COMPONENTS)}, got {shown(component)}{hint}",
             field="component",
         )
     for override in overrides:
         if override.startswith("data="):
+            # The user wants to train on their own clips. Some networks cannot be trained that way, since they need
+            # labels that only rendered clips have. For those networks, the error names the missing labels.
             way_out = "this recipe renders its clips; to train on your own, run: aiprod train CLIPS --new-model tiny --output FOLDER"
             raise InvalidRequestError(missing_labels_error(component) or way_out, field="data")
         _apply_override(file.content, override)
-    recipe_class, objective_class = COMPONENTS[component]
-    return validate_file(file, recipe_class), objective_class
+    recipe_class, make_objective = COMPONENTS[component]
+    return validate_file(file, recipe_class), make_objective
 
 
 def _apply_override(record: Any, override: str) -> None:

@@ -1,4 +1,8 @@
-"""Derive the recipe of each part's objective (its network, loss weights and schedule) from the recipe of a new model."""
+"""Derive the training recipe of each part of a new model from the recipe of the whole model.
+
+A part is a network such as the VAE, or one phase of the denoiser's training (`parts.py`). A part's recipe has its
+network's config, its loss weights and its schedule.
+"""
 
 from collections.abc import Callable, Mapping
 from dataclasses import replace
@@ -20,16 +24,21 @@ from aiprod.training.pretrain.recipe import ModelRecipe
 from aiprod_components.models.configs import PreviewConfig
 from aiprod_components.models.tiny_decoder_file import TinyDecoderConfig
 
-CONDITIONING_PROBABILITIES = Given(first=0.15, beginning=0.15, stills=0.2)  # how often frames are given as conditioning
-# Regex for the layers of a LoRA that covers the whole backbone; `leave` is its output layer.
+# The probabilities that training gives the denoiser clean frames as conditioning: the first latent frame, the first few
+# latent frames, or some keyframes.
+CONDITIONING_PROBABILITIES = Given(first=0.15, beginning=0.15, stills=0.2)
+# Regex for the layers of a LoRA that covers the whole transformer. `leave` is the name of the transformer's output layer.
 ALL_LAYERS = "attention|feed_forward|convolution|leave"
-MAX_FITTED_CROPS = 4096  # max crops on which the VAE's linear code is fitted
-MAX_STATISTICS_CROPS = 256  # max crops on which the latents' mean and deviation are measured
+# The VAE has a "linear code": a PCA of pixel blocks, to which the VAE's layers add a correction. The PCA is fitted
+# before training, on at most this many crops of clips.
+MAX_FITTED_CROPS = 4096
+MAX_STATISTICS_CROPS = 256  # max crops on which the latents' mean and standard deviation are measured
 TEACHER_STEPS_PER_STEP = 3  # in distillation, the teacher's steps per step of the student
-# Added to the seed for each further round of training a part, so that the round draws other clips and noise.
+# A finished part can be trained further, in another "round". Each further round adds this offset to the seed, so that
+# it draws other clips and other noise.
 ROUND_SEED_OFFSET = 1_000_000
-# The VAE's KL weight. The 0.1 of AIPROD v2's specification would pull the VAE's linear code (its PCA path) towards
-# zero, and the encoder would learn to cancel that path.
+# The VAE's KL weight. AIPROD v2's specification says 0.1, but that would pull the latents towards zero, and the
+# encoder's layers would learn to cancel the linear code.
 KL_WEIGHT = 1e-6
 
 
@@ -50,10 +59,10 @@ def vae_recipe(recipe: ModelRecipe, part: str) -> VAERecipe:
 def phase_recipe(recipe: ModelRecipe, part: str) -> FlowRecipe:
     """Return the recipe of one of the denoiser's five phases.
 
-    Each phase starts from the weights of the previous one. The last phase trains a LoRA, which is then merged into
-    the denoiser.
+    The first phase is "simple". Each later phase starts from the denoiser's weights of the previous phase. The last
+    phase, "refinement", trains a LoRA, which is then merged into the denoiser.
     """
-    size = recipe.sized
+    size = recipe.sized  # the networks' configs and the defaults for the chosen model size
     is_last = part == "refinement"
     return FlowRecipe(
         component="denoiser",

@@ -10,17 +10,18 @@ from aiprod_components.families.architecture import OWN_SAMPLER_PIPELINES, Archi
 from aiprod_components.families.base import Family
 from aiprod_components.stages import OPTICAL_FLOW, PROMPT_ENHANCER, REWARD
 
-# The upsampler networks: twice the size, twice the frame rate, and 3/2, 3/4 and 4 times the size.
+# The upsampler networks. `upsampler` doubles height and width, and `temporal_upsampler` doubles the frame rate.
+# In the other names, the numbers are a fraction: `upsampler_3_2` multiplies height and width by 3/2.
 UPSAMPLERS = ("upsampler", "temporal_upsampler", "upsampler_3_2", "upsampler_3_4", "upsampler_4_1")
 
 ARCHITECTURE = Architecture[Family](
     name="aiprod",
-    names=("miniature", "aiprod"),
-    # Whether this architecture serves the model that these config args describe.
+    names=("miniature", "aiprod"),  # the family names that are reserved for this architecture
+    # `args` are a model's arguments in the serve config. This returns whether their weights are an AIPROD v2 model.
     recognizes=lambda args: "weights" in args and is_aiprod_model(args["weights"]),
     default_name=default_name,
     options=BackboneOptions,
-    make=Lazy(f"{__name__}.sizes:make"),
+    make=Lazy(f"{__name__}.sizes:make"),  # builds a family from its name, weights folder and options
     stages={
         "prompt_enhancer": PROMPT_ENHANCER,
         "text_encoder": StageCode(f"{__name__}.text_encoder:PromptEncoder", ("text_encoder",)),
@@ -34,11 +35,12 @@ ARCHITECTURE = Architecture[Family](
         "vae_decoder": StageCode(f"{__name__}.vae_decoder:VAEDecoder", ("vae",)),
         "optical_flow": OPTICAL_FLOW,
     },
-    pipelines=OWN_SAMPLER_PIPELINES,
+    pipelines=OWN_SAMPLER_PIPELINES,  # the pipelines for models that run in this project's own sampler
     # Builds the family without weights, for rehearsals.
     outline=Lazy(f"{__name__}.family:outline"),
     training=Lazy(f"{__name__}.training:TRAINING"),
     warnings=Lazy(f"{__name__}.warnings:warn_of_request"),
-    audio_is_optional=True,
+    audio_is_optional=True,  # videos are made without audio if the audio stages are not deployed
+    # Modules that are slow to import. The tests' clusters import them once for all workers.
     preloads=("aiprod_components.models.aiprod_v2.builder", f"{__name__}.denoiser", f"{__name__}.vae_decoder"),
 )

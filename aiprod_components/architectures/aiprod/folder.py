@@ -19,33 +19,34 @@ from aiprod_components.values import VideoShape
 # What is shown as the licence of a model that a user has trained.
 OWN_LICENCE = "set by whoever trained it; see README.md in its folder"
 UPSCALE = 2  # the final video's height and width, divided by those of stage 1
-MAX_LENGTH_FACTOR = 5  # the frame limit always allows a video this many times as long as the model's default clip
+MAX_LENGTH_FACTOR = 5  # the family's `max_frames` is raised to allow at least this many times the default video's length
 
 
 def fetch_weights(weights: str) -> Path:
     """Return the local folder of the weights, downloading it first if they are on the hub. Raises CheckpointError."""
-    if (name := find_name(weights)) is None:
+    if (hub_model := find_name(weights)) is None:  # `weights` is a local path
         return Path(weights)
-    # `name.sizes` lists the repository's files. A model with a `model.json` may also have LoRAs and a tokenizer in
-    # subfolders, and a README.
-    if MODEL_FILE in name.sizes:
+    # `sizes` maps the path of each of the repository's files to its size. A model with a `model.json` (MODEL_FILE) may
+    # also have a README, and LoRAs and a tokenizer in subfolders.
+    if MODEL_FILE in hub_model.sizes:
         patterns = (*LORA_FILES, *TOKENIZER_FILES)
-        nested_files = [file for file in name.sizes if file.count("/") == 1]
+        nested_files = [file for file in hub_model.sizes if file.count("/") == 1]
         wanted = [file for file in nested_files if any(PurePosixPath(file).match(pattern) for pattern in patterns)]
-        name.fetch(wanted)
-        name.fetch_notes(["README.md"])
-    return fetch_model(name)
+        hub_model.fetch(wanted)
+        hub_model.fetch_notes(["README.md"])  # this download is allowed to fail
+    return fetch_model(hub_model)
 
 
 def with_folder(family: AiprodFamily, folder: Path) -> AiprodFamily:
     """Return the family updated from the files in a model folder. Raises CheckpointError for a damaged `model.json`."""
-    family = _with_sizes(replace(family, weights=folder), folder)
-    if (folder / OWN_FILE).is_file():  # the model has a tiny decoder of its own
+    family = _with_sizes(replace(family, weights=folder), folder)  # reads the numbers of channels and blocks
+    if (folder / OWN_FILE).is_file():  # the model has its own tiny decoder, a small and fast stand-in for the VAE's
         family = replace(family, tiny_decoder=folder / OWN_FILE)
     if (model := ModelFile.read(folder)) is None:
         return family
-    video = VideoShape(**model.video.model_dump())
+    video = VideoShape(**model.video.model_dump())  # the shape of the model's default video
     try:
+        # One latent covers `grid.space` pixels of each side. Stage 1's smaller video must also have whole latents.
         family.grid.check(video, space_multiple=UPSCALE * family.grid.space)
     except InvalidRequestError as error:
         raise damaged(folder, f"video.{error.message}") from error

@@ -26,13 +26,18 @@ QKV = tuple[Tensor, Tensor, Tensor]  # queries, keys and values, as B x tokens x
 
 
 def replacement_processor(processor: object, name: str, *, device: torch.device, has_graphs: bool = False) -> Callable[..., Any] | None:
-    """Return our replacement for one of diffusers' processors, using the backend `name`, or None if it needs none."""
+    """Return our replacement for one of diffusers' attention processors, or None if the processor can stay.
+
+    `name` names the attention backend; NATIVE is PyTorch's own attention. `has_graphs` says whether CUDA graphs are used.
+    """
     backend = AttentionBackendName(ATTENTIONS[name].name)
     if isinstance(processor, HunyuanVideo15AttnProcessor2_0):
-        # Drop the prompt's padding instead of masking it: other backends take no mask, and on a GPU a mask keeps
-        # PyTorch from using FlashAttention. Elsewhere the mask costs nothing, and matches diffusers bit for bit.
+        # The prompt's padding tokens are usually dropped instead of masked. Backends other than NATIVE take no mask,
+        # and on CUDA a mask keeps PyTorch from using FlashAttention. With NATIVE on other devices the mask stays,
+        # since there it costs nothing and gives the same output as diffusers, bit for bit.
         return JointAttention(backend, _rotate, drops_padding=name != NATIVE or device.type == "cuda")
-    # Mochi's own processor reads the mask on the host, which no CUDA graph can capture.
+    # With CUDA graphs, Mochi's processor is replaced even for NATIVE: it reads the mask on the CPU, which a graph
+    # cannot capture.
     if (name != NATIVE or has_graphs) and isinstance(processor, MochiAttnProcessor2_0):
         return JointAttention(backend, rotate_pairs, drops_padding=True)
     if name != NATIVE and isinstance(processor, CogVideoXAttnProcessor2_0):
@@ -42,10 +47,13 @@ def replacement_processor(processor: object, name: str, *, device: torch.device,
 
 @dataclass(frozen=True)
 class JointAttention:
-    """Attends jointly over video tokens and a padded prompt, each with its own projections. The padding is dropped or masked."""
+    """Attends jointly over the video's tokens and the prompt's tokens, which have separate projections.
+
+    The prompt's padding tokens are dropped if `drops_padding` is set, and masked otherwise.
+    """
 
     backend: AttentionBackendName
-    rotate: Callable[[Tensor, Rotation], Tensor]
+    rotate: Callable[[Tensor, Rotation], Tensor]  # applies the rotary position embedding (RoPE)
     drops_padding: bool
 
     def __call__(
@@ -58,8 +66,8 @@ class JointAttention:
         attend: Any = _attend_without_padding if self.drops_padding else _attend_with_mask
         attended = rearrange(attend(video, text, attention_mask.bool(), self.backend), "b s n d -> b s (n d)")
         video_output, text_output = attended.split([hidden_states.shape[1], encoder_hidden_states.shape[1]], dim=1)
-        text_out = getattr(attn, "to_add_out", None)  # Mochi's last block has none
-        return attn.to_out[0](video_output), text_output if text_out is None else text_out(text_output)
+        text_projection = getattr(attn, "to_add_out", None)  # Mochi's last block has no output projection for the text
+        return attn.to_out[0](video_output), text_output if text_projection is None else text_projection(text_output)
 
 
 @dataclass(frozen=True)

@@ -1,17 +1,17 @@
 """Drop this process's privileges with rlimits and seccomp, so that it can only compute and use its open pipes.
 
-Call `confine` when all imports are done.
+The child process that decodes untrusted uploads calls `confine`, after all of its imports are done.
 
-On every POSIX system, rlimits cap the CPU seconds, and forbid core dumps, writing to files, and opening anything (files,
-directories, pipes, sockets). What is open stays open. On Linux they also cap memory. Root could raise these limits again;
-any other user cannot even start a process or a thread.
+On every POSIX system, rlimits cap the CPU seconds. They forbid core dumps, writing to files, and opening anything (files,
+directories, pipes, sockets). What is already open stays open. Unless the user is root, they also forbid starting a
+process or a thread. Root could raise the rlimits again. On Linux, an rlimit also caps memory.
 
 On Linux (x86-64 and 64-bit ARM) a seccomp filter also refuses every system call that is not in `SYSTEM_CALLS`. So the
 process cannot delete, rename, execute, signal, trace or raise its limits, not even as root. Its output must still not be
 trusted.
 
-The HEIC decoder needs a thread. With `threads`, the filter lets the process start threads, which share all of its limits,
-but still no process.
+The decoder of HEIC images needs a thread. `confine(threads=True)` therefore lets the process start threads, which share
+all of its limits. Starting another process stays forbidden.
 """
 
 import ctypes
@@ -55,12 +55,12 @@ SYSTEM_CALLS: dict[str, tuple[int, int]] = {
     "exit_group": (231, 94),
 }
 THREAD_CALLS = {"set_robust_list": (273, 99), "rseq": (334, 293)}  # a new thread makes these calls when it starts
-# The numbers of `clone` (on x86-64 and ARM) and of `clone3` (equal on both), then flags of `clone`.
-CLONE = (56, 220)
-CLONE3 = 435
-CLONE_THREAD = 0x00010000
-NEW_NAMESPACES = 0x7E020000  # all CLONE_NEW* flags
-MACHINES = {"x86_64": (0xC000003E, 0), "aarch64": (0xC00000B7, 1)}  # audit architecture, column in SYSTEM_CALLS
+CLONE = (56, 220)  # the number of the system call `clone`, on x86-64 and on ARM
+CLONE3 = 435  # the number of `clone3`, which is the same on both
+CLONE_THREAD = 0x00010000  # the flag of `clone` that asks for a thread instead of a process
+NEW_NAMESPACES = 0x7E020000  # all CLONE_NEW* flags of `clone`
+# For each CPU architecture: the AUDIT_ARCH_* value by which seccomp identifies it, and its index in the pairs above.
+MACHINES = {"x86_64": (0xC000003E, 0), "aarch64": (0xC00000B7, 1)}
 
 # Constants of prctl(2), seccomp(2) and classic BPF.
 SET_DEATH_SIGNAL = 1

@@ -13,14 +13,15 @@ def warn_of_loras(names: Sequence[str], family: Family, *, refines: bool) -> Ite
     """Yield the warnings about the LoRAs with these names. `refines` says whether the pipeline has a stage 2."""
     loras = {name: family.lora(name) for name in names}
     for name, lora in loras.items():
-        # If a LoRA that was trained on this server has the same name, `other` tells the client how to ask for that
-        # one.
-        if other := family.other_lora(name):
-            yield f"lora {name!r} is the one that {family.name} was started with{other}"
+        # A LoRA that the server was started with hides a LoRA of the same name that was trained on the server.
+        # The hint then ends the sentence with the name under which the client can ask for the trained LoRA.
+        if hint := family.other_lora(name):
+            yield f"lora {name!r} is the one that {family.name} was started with{hint}"
         if warning := family.warn_of_lora(lora):
             yield warning
         yield from warn_of_skipped_layers(lora, field="loras")
-        # `taken_for` is set if only the kind of LoRA that the file's name suggests keeps it out of stage 2.
+        # Stage 2 does not apply distilled or in-context LoRAs. `taken_for` is "distilled" or "in-context" if that
+        # kind was only guessed from the file's name. The family's own LoRA for few-step sampling needs no warning.
         if refines and lora.taken_for is not None and name != DISTILLED:
             yield (
                 f"lora {name!r} is left out of the refiner, because its name says that it is {lora.taken_for}; "
@@ -31,7 +32,10 @@ def warn_of_loras(names: Sequence[str], family: Family, *, refines: bool) -> Ite
 
 
 def warn_of_skipped_layers(lora: LoraFile, *, field: str) -> list[Loss]:
-    """Return a warning if some of a LoRA's layers are not applied."""
+    """Return a warning if some of a LoRA's layers are not applied.
+
+    A `Loss` is a warning that part of the request's `field` goes unused. It has nothing to do with a training loss.
+    """
     if not lora.skipped:
         return []
     loss = f"lora {lora.name!r} is applied without {len(lora.skipped)} of its layers, such as {lora.skipped[0]}"
@@ -39,9 +43,14 @@ def warn_of_skipped_layers(lora: LoraFile, *, field: str) -> list[Loss]:
 
 
 def _warn_of_pairs(loras: Sequence[LoraFile]) -> Iterator[str]:
-    """Warn about LoRAs for a model with one transformer for high noise and one for low noise. Such LoRAs come in pairs."""
+    """Warn about LoRAs for a model with one transformer for high noise and one for low noise.
+
+    Such LoRAs come in pairs, with one LoRA for each transformer. `lora.noise` is "high", "low" or "both".
+    """
     for lora in loras:
+        # No LoRA of the request is meant for only the other transformer.
         is_alone = all(other.noise in (lora.noise, "both") for other in loras)
+        # The transformer was guessed from the file's name, and that name does not even contain the word "noise".
         is_guessed = lora.noise != "both" and not lora.states_noise and "noise" not in lora.path.stem.lower()
         if is_alone and lora.partner is None and is_guessed:
             yield (

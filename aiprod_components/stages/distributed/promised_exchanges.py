@@ -1,10 +1,14 @@
 """Save synchronization between ranks: vote once for all all-to-all exchanges of a forward pass, instead of before each.
 
-Before an exchange, ranks vote to learn whether one of them has failed (`rank_votes.py`). But earlier passes show which
-exchanges a pass will make, so with a single vote each rank can promise to take part in all of them. A rank that then fails
-keeps its promise by exchanging meaningless data from a spare buffer. It reports the failure at the next vote, before any
-result is used. If a pass needs another exchange than the promised one, all ranks first make the promised ones with the
-spare buffer, and then continue.
+An "exchange" is an all-to-all between the ranks. It hangs if one rank has failed and does not take part. So the ranks
+first "vote": they all-reduce their status, to learn whether any rank has failed (`rank_votes.py`).
+
+Earlier forward passes show which exchanges a pass will make. So with a single vote, each rank can promise to take part
+in all of those exchanges. A rank that then fails keeps its promise by exchanging meaningless data from a spare buffer.
+It reports the failure at the next vote, before any result is used.
+
+The prediction can be wrong: a pass may need an exchange that is not the next promised one. Then all ranks first make
+the remaining promised exchanges with meaningless data, and continue afterwards.
 """
 
 import math
@@ -15,7 +19,7 @@ import torch
 import torch.distributed as dist
 from torch import Tensor
 
-KNOWN_PASSES = 64  # how many passes' sequences of exchanges are remembered
+KNOWN_PASSES = 64  # max number of forward passes whose exchanges are remembered
 
 
 class Exchange(NamedTuple):
@@ -32,20 +36,22 @@ class Exchange(NamedTuple):
         return max(sum(self.sent), sum(self.received)) * math.prod(self.row) * self.dtype.itemsize
 
     def run(self, group: dist.ProcessGroup, parts: Tensor, out: Tensor) -> None:
+        """Send the rows of `parts` to the ranks, and receive the ranks' rows into `out`."""
         dist.all_to_all_single(out, parts, list(self.received), list(self.sent), group=group)
 
 
 class PromisedExchanges:
     """Tracks the exchanges that one rank has seen in earlier passes, and those that it has promised.
 
-    All ranks remember the same passes, because they learn only from calls that all of them have finished.
+    All ranks must predict the same exchanges. They do, because a rank remembers the passes of a call only after all
+    ranks have finished that call.
     """
 
     def __init__(self) -> None:
-        self._known = deque[list[Exchange]](maxlen=KNOWN_PASSES)
-        self._passes: list[list[Exchange]] = [[]]  # the passes of this call; the last is under way
-        self._promised = deque[Exchange]()
-        self._spare = torch.empty(0, dtype=torch.uint8)
+        self._known = deque[list[Exchange]](maxlen=KNOWN_PASSES)  # the exchanges of each remembered pass
+        self._passes: list[list[Exchange]] = [[]]  # the exchanges of each pass of this call; the last pass is under way
+        self._promised = deque[Exchange]()  # the promised exchanges that are still to be made, in order
+        self._spare = torch.empty(0, dtype=torch.uint8)  # the spare buffer
 
     def begin_pass(self) -> None:
         self._passes.append([])

@@ -1,4 +1,4 @@
-"""Serve the files of a folder, each with its media type, an ETag and its page's security headers."""
+"""Serve a web page, such as the playground, from a folder. Each file gets a media type, an ETag and security headers."""
 
 import hashlib
 from collections.abc import Iterable, Mapping
@@ -42,7 +42,10 @@ class _File:
 
 
 def add_page(app: FastAPI, folder: Path, *, page_path: str, files_path: str, policy: Mapping[str, str | Iterable[str]]) -> None:
-    """Serve a folder's index.html at `page_path`, and its files under `files_path`, with this content security policy."""
+    """Serve a folder's index.html at the URL path `page_path`, and all of the folder's files under `files_path`.
+
+    `policy` is the page's content security policy. It maps each directive, such as `script-src`, to the allowed sources.
+    """
     files = {path.relative_to(folder).as_posix(): _read_file(path) for path in sorted(folder.rglob("*")) if path.is_file()}
     sources = {directive: value if isinstance(value, str) else " ".join(value) for directive, value in policy.items()}
     rules = (f"{directive} {allowed}" for directive, allowed in sources.items())

@@ -13,16 +13,18 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-RETENTION_DAYS = 7
+RETENTION_DAYS = 7  # a backup is deleted when it is older than this
 UNFINISHED = ".part"  # suffix of a backup that is still being written
 WAIT_SECONDS = 5.0  # max wait for SQLite's lock
-# Repeat deletions in a backup. `main` is the backup, and `live` the database in use.
+# Statements that delete from a backup what has since been deleted from the database in use. In them, `main` is the
+# backup, and `live` is the database in use.
 DELETIONS = (
-    # Delete only jobs whose deletion was recorded. The live database may have replaced a lost one, and the backup
-    # is then the only copy of the jobs that the live database lacks.
+    # Delete only the jobs that `deleted_rows` lists, not all jobs that the live database lacks. The live database may
+    # be a replacement for a lost file, and the backup then has the only copy of the old jobs.
     "DELETE FROM main.jobs WHERE id IN (SELECT id FROM live.deleted_rows)",
-    # May contain enhanced prompts.
+    # `kept_steps` is the index of the result cache. Its rows may contain users' text: the prompt enhancer's output.
     "DELETE FROM main.kept_steps WHERE location NOT IN (SELECT location FROM live.kept_steps)",
+    # `outbox` holds the webhooks to send.
     "DELETE FROM main.outbox WHERE id NOT IN (SELECT id FROM live.outbox)",
 )
 
@@ -38,12 +40,17 @@ class SqliteBackups:
         self._name = re.compile(rf"{re.escape(self._file.name)}-premigration-(\d{{4}}-\d\d-\d\d)-rev\d{{4}}({re.escape(UNFINISHED)})?")
 
     def make(self, revision: str) -> None:
-        """Copy the database, including its write-ahead log. The caller must hold the write lock. Raises ConfigError."""
+        """Copy the database, including its write-ahead log. The caller must hold the write lock. Raises ConfigError.
+
+        `revision` is the schema's revision before the migration, such as "0011".
+        """
         backup = Path(f"{self._file}-premigration-{_today()}-rev{revision}")
         part = Path(f"{backup}{UNFINISHED}")
         try:
             part.unlink(missing_ok=True)
-            with os.fdopen(os.open(part, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o600), "wb") as written:
+            # Create the empty file first, so that only its owner can read it. SQLite then writes the copy into it.
+            descriptor = os.open(part, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o600)
+            with os.fdopen(descriptor, "wb") as written:
                 with closing(connect(self._file, seconds=WAIT_SECONDS)) as connection:
                     connection.execute("VACUUM INTO ?", (str(part),))
                 os.fsync(written.fileno())

@@ -9,15 +9,19 @@ from collections.abc import Hashable
 
 MIN_GAIN = 1.1  # a larger batch must raise throughput by at least this factor
 MAX_KINDS = 1000  # the recorded timings are cleared when there are this many kinds, to bound their memory
-TIMED_STEPS_PER_SIZE = 4  # timed steps per size; the fastest counts, since the others may have shared the CPU or GPU
-RETRY_INTERVAL_STEPS = 16  # retry a size that brought no gain once in this many steps
-LIMIT_SECONDS = 300.0  # how long a memory limit on the size lasts: another stage on the GPU may have needed the memory briefly
+# How many of the latest steps are remembered for each kind and batch size. Only the fastest counts, since the slower
+# steps may have shared the CPU or GPU with other work.
+TIMED_STEPS_PER_SIZE = 4
+RETRY_INTERVAL_STEPS = 16  # a batch size that did not raise throughput is tried again once in this many steps
+# After a batch runs out of memory, the batch size is limited for this long. The limit expires because another stage
+# on the GPU may have needed the memory only briefly.
+LIMIT_SECONDS = 300.0
 
 
 class StepTimes:
     """Records the durations of the latest steps of each kind.
 
-    A kind's first step is skipped: it also loads or compiles kernels.
+    The first step of each kind is not recorded, since that step also loads or compiles kernels.
     """
 
     def __init__(self) -> None:
@@ -32,7 +36,7 @@ class StepTimes:
             self._steps.clear()
         if kind in self._steps:
             self._steps[kind].append(seconds)
-        else:
+        else:  # the first step of this kind: start an empty record
             self._steps[kind] = deque(maxlen=TIMED_STEPS_PER_SIZE)
 
 
@@ -45,7 +49,7 @@ class BatchSizes:
 
     def __init__(self, max_size: int = 1) -> None:
         self.max_size = max_size
-        self._steps = StepTimes()  # by kind and size
+        self._steps = StepTimes()  # its keys are pairs of (kind, batch size)
         self._refusals = Counter[Hashable]()  # by kind: how often a larger batch was rejected for lack of gain
         self._limits: dict[Hashable, tuple[int, float]] = {}  # by kind: the max size, and when that limit expires
 

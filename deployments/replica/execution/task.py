@@ -1,4 +1,7 @@
-"""Represent one call in the replica's compute thread: its sampler state between two steps, and its future result."""
+"""Represent one call while a replica computes it: its sampler state between two steps, and its future result.
+
+The "compute thread" is the replica's one GPU thread. "Host threads" prepare and finish calls on the CPU.
+"""
 
 import contextvars
 import math
@@ -41,21 +44,25 @@ from deployments.replica.progress import CallProgress
 from deployments.replica.sampler_checkpoints import SamplerCheckpoint
 from deployments.scheduling.job_priority import JobPriority
 
-# The error message of a call that stops so that a more urgent job can have the replica to itself (`suspects.py`).
+# A job that may have crashed a replica is retried alone on a replica (`suspects.py`). If that isolation makes
+# a more urgent job wait, the call that is in the replica stops with this error message.
 YIELDED_MESSAGE = "a replica tries one job at a time after a loss, and a more urgent one goes first"
-NO_ANSWER = object()  # returned by a part of the work when the call has no result yet
+NO_ANSWER = object()  # returned in place of a result while the call still has sampler steps to take
 
 
 @dataclass(frozen=True)
 class _PartProgress:
-    """The progress object that a stage gets for a call without sampler steps. It reports each finished part of the call."""
+    """The progress object that a stage gets for a call without sampler steps.
+
+    A stage computes such a call in parts, such as the VAE's tiles, and calls `advance` after each part.
+    """
 
     progress: CallProgress
     between: Callable[[], None]  # runs in the compute thread between two parts, such as to signal the watchdog
 
     def advance(self, done: int, total: int) -> None:
         self.progress.advance(done, total)
-        if is_host_thread():  # a host thread finishes the call's output, and has its own watchdog
+        if is_host_thread():  # the call's output is being finished in a host thread, which has its own watchdog
             signal_host_watchdog()
         else:
             self.between()
@@ -71,14 +78,17 @@ class _PreparationProgress:
     progress: CallProgress
 
     def advance(self, done: int, total: int) -> None:
-        self.progress.check("while it was prepared")
+        self.progress.check("while it was prepared")  # raises if the call is cancelled; the text says when
         signal_host_watchdog()  # tells the host thread's watchdog that the work is not hung
 
 
 class Task:
-    """Holds a call in the compute thread. `seconds` is the time spent on it; a batched step's time is split among its calls.
+    """Holds a call in the compute thread.
 
-    begin             returns the stage; it is called when work on the call begins
+    The attribute `seconds` is the time spent on the call. The time of a batched step is split among the batch's calls.
+    The constructor's arguments are:
+
+    begin             a function that returns the stage; it is called when work on the call begins
     stage_id          the stage's name, as FAMILY.STAGE
     job               the id of the call's job
     cost              the call's estimated work

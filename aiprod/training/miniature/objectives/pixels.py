@@ -1,4 +1,4 @@
-"""Train the miniature's VAE and its latent preview on the pixels of synthetic clips."""
+"""Train the miniature's VAE and its preview network (latents to rough frames) on rendered, synthetic clips."""
 
 import random
 from dataclasses import dataclass
@@ -16,9 +16,13 @@ from aiprod_components.files.written_values import Strict
 
 
 class ClipShape(Strict):
-    """Configures one kind of batch. Each step draws a kind by its weight, which changes linearly from `weight` to `final_weight`."""
+    """Configures one shape of training batch.
 
-    batch: PositiveInt
+    Each batch gets a random shape, with a probability in proportion to the shape's weight. That weight changes
+    linearly from `weight` at the start of the run to `final_weight` at its end.
+    """
+
+    batch: PositiveInt  # clips per batch
     num_frames: PositiveInt
     size: PositiveInt  # height and width at which the scene is rendered, in pixels
     crop: PositiveInt | None = None  # side of a square crop around an object, in pixels; None for the whole frame
@@ -47,14 +51,15 @@ class CropSource:
     recipe: RenderedVAERecipe
 
     def draw(self, number: int, rng: random.Random) -> Pixels:
-        """Return the batch with this `number`, counted over the whole run."""
+        """Render a batch. `number` is the batch's index in the whole run."""
         recipe = self.recipe
         progress = min(number / recipe.batches, 1.0)
-        weights = [clip.weight + progress * (clip.final_weight - clip.weight) for clip in recipe.clips]
-        shape = rng.choices(recipe.clips, weights=weights)[0]
-        mixes = rng.choices(recipe.mixes, weights=[kind.weight for kind in recipe.mixes], k=shape.batch)
-        drawn = zip(mixes, draw_seeds(rng, shape.batch), strict=True)
-        scenes = [scene for kind, seed in drawn for scene in scenes_from_seeds([seed], mix=kind.mix)]
+        shape_weights = [each.weight + progress * (each.final_weight - each.weight) for each in recipe.clips]
+        shape = rng.choices(recipe.clips, weights=shape_weights)[0]
+        # Each clip of the batch gets its own kind of scene and its own seed.
+        scene_kinds = rng.choices(recipe.mixes, weights=[kind.weight for kind in recipe.mixes], k=shape.batch)
+        kinds_and_seeds = zip(scene_kinds, draw_seeds(rng, shape.batch), strict=True)
+        scenes = [scene for kind, seed in kinds_and_seeds for scene in scenes_from_seeds([seed], mix=kind.mix)]
         return render_crops(scenes, num_frames=shape.num_frames, size=shape.size, crop=shape.crop or shape.size)
 
     def held_out(self) -> list[Pixels]:

@@ -1,4 +1,7 @@
-"""Measure how closely the miniature follows the control videos of `ic_lora`, against the renderer's exact ground truth.
+"""Measure how closely the miniature follows a reference video in the pipeline `ic_lora` (in-context LoRA).
+
+A "control" is what the model takes from the reference, such as its depth, its poses or its optical flow. The control
+`detail` gives a blurred copy, to which the model adds detail. References are rendered, so the ground truth is exact.
 
 Each prompt contradicts the motion in the reference video, so the model can get the object's path right only from the
 reference.
@@ -42,14 +45,16 @@ from aiprod_components.tensors import Frames
 from aiprod_components.values import Footage, InputImage
 
 OPPOSITE = {"moves left": "moves right", "moves right": "moves left", "moves up": "moves down", "moves down": "moves up"}
-# For each true motion, the motion that the prompt states instead. An orbit becomes "stays still", which also rules out a spin.
+# For each true motion, the motion that the prompt states instead. An orbiting object is prompted as "stays still", so
+# that it does not spin either. A motion that is not listed is stated as it is.
 PROMPTED_MOTIONS = OPPOSITE | {"orbits": "stays still"}
 STRAIGHT_MOTION_MIX = SceneMix(motions=tuple(OPPOSITE))  # scenes whose object moves in a straight line
-# For each row of the report: the control that is measured, and the scenes that it is measured on.
+# The rows of the results of `measure_controls`. Each row's title maps to a control, and to the scenes to measure it on.
 ROWS = {
     "depth": ("depth", STRAIGHT_MOTION_MIX),
     "detail": ("detail", STRAIGHT_MOTION_MIX),
     "pose": ("pose", SceneMix(motions=("orbits",))),
+    # Round shapes are left out, since they have no visible angle.
     "pose, turning": ("pose", SceneMix(motions=("spins",), shapes=tuple(shape for shape in SHAPES if shape not in ROUND_SHAPES))),
 }
 # Tolerances. Distances are in pixels of a frame 64 pixels high.
@@ -59,17 +64,23 @@ MAX_POSE_ANGLE = math.radians(10)  # max error of a correct pose's angle
 
 
 def measure_paths(examiner: Examiner, *, count: int) -> Metrics:
-    """Measure how far objects stray from a given path with the controls `flow` and `tracks`, and with none."""
+    """Measure how far objects stray from their true path: with the control `flow`, with `tracks`, and without a control.
+
+    `examiner` generates the videos. `count` is the number of scenes.
+    """
     distances = defaultdict[str, list[float]](list)
-    for index, prompted, truth in _contradicting_scenes(count, STRAIGHT_MOTION_MIX):
-        first_frame = {"image": {"picture": InputImage(encode_png(truth.frames[0, 0]))}}
+    # `prompted` is the scene that the prompt describes. `truth` is the rendered clip with the true motion.
+    for seed, prompted, truth in _contradicting_scenes(count, STRAIGHT_MOTION_MIX):
+        first_frame_png = encode_png(truth.frames[0, 0])
+        first_frame = {"image": {"picture": InputImage(first_frame_png)}}
         videos = {
-            "control `flow`": examiner.ask(prompted, index, control="flow", **_reference_fields(examiner, "flow", truth)).frames,
-            "control `tracks`, with the true first frame": examiner.ask(prompted, index, tracks=[track_of(truth)], **first_frame).frames,
-            "none": examiner.ask(prompted, index, pipeline="distilled").frames,
+            "control `flow`": examiner.ask(prompted, seed, control="flow", **_reference_fields(examiner, "flow", truth)).frames,
+            "control `tracks`, with the true first frame": examiner.ask(prompted, seed, tracks=[track_of(truth)], **first_frame).frames,
+            "none": examiner.ask(prompted, seed, pipeline="distilled").frames,
         }
         for setup, frames in videos.items():
             distances[setup].append(distance_from_path(frames, truth))
+    # For each setup: the fraction of videos that are near the path, and the median distance.
     return {
         setup: average([{"near": each <= MAX_PATH_DISTANCE, "distance": each} for each in found], distance=median)
         for setup, found in distances.items()
@@ -77,7 +88,11 @@ def measure_paths(examiner: Examiner, *, count: int) -> Metrics:
 
 
 def measure_controls(examiner: Examiner, *, count: int) -> tuple[Metrics, list[JudgedVideo]]:
-    """Measure the controls of ROWS. Each is compared with a baseline: the video without the control, or for `detail` its input."""
+    """Measure each row of ROWS, and return the figures with one sample video per row.
+
+    Each control is compared with a baseline: the video that is generated without the control. For `detail`, the
+    baseline is the blurred input.
+    """
     figures = Metrics()
     samples = list[JudgedVideo]()
     for row, (control, mix) in ROWS.items():
