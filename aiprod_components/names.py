@@ -7,11 +7,12 @@ from itertools import islice
 
 from aiprod_components.errors import InvalidRequestError, shown
 
-LAST = "last"  # what a user types instead of an id to mean the latest one
+LAST = "last"  # a user can type this word instead of an id, to mean the most recent id
 # Invisible letters and marks: those of Unicode's Default_Ignorable_Code_Point.
 INVISIBLE = re.compile("[\u034f\u115f\u1160\u17b4\u17b5\u180b-\u180f\u3164\ufe00-\ufe0f\uffa0\U000e0100-\U000e01ef]")
-ACCENTS = re.compile("[\u0300-\u036f]")
-# Homoglyphs: Cyrillic, Greek and rare Latin letters whose small or capital form looks like a common Latin one.
+ACCENTS = re.compile("[\u0300-\u036f]")  # combining accents
+# Maps homoglyphs to the common Latin letters that they look like, in small or capital form. The homoglyphs are
+# Cyrillic, Greek and rare Latin letters.
 HOMOGLYPHS = str.maketrans(
     "авекмнорстухіјѕԁһԛԝӏ" + "αβεζηικμνορτυχ" + "ıɑɡ",
     "abekmhopctyxijsdhqwl" + "abezhikmnoptyx" + "iag",
@@ -22,14 +23,16 @@ ESCAPES = {"\t": r"\t", "\n": r"\n", "\r": r"\r", "'": r"\'", "\\": r"\\"}  # ho
 def id_prefix_of(typed: str, *, kind: str) -> str | None:
     """Return the id prefix that a user has typed, such as "video_12ab" for "12ab" and the `kind` "video".
 
-    Returns None if nothing follows the kind: "video_$UNSET", with an unset shell variable, must not find the only video.
+    Returns None if nothing follows "video_". That happens if a script passes "video_$ID" and the variable is not set.
+    Such a prefix would match any video.
     """
+    # Trailing dots are dropped, so that an id can be pasted in a shortened form, such as "12ab…".
     digits = typed.strip().lower().removeprefix(f"{kind}_").rstrip("….")
     return f"{kind}_{digits}" if digits else None
 
 
 def find_id(typed: str, ids: Iterable[str], *, kind: str) -> str | None:
-    """Return the id that starts with the `typed` text, or the first of `ids` if the text is "last".
+    """Return the id that starts with the `typed` text, or None. For "last", return the first of `ids`, so pass the newest first.
 
     Raises InvalidRequestError if several ids match.
     """
@@ -37,15 +40,16 @@ def find_id(typed: str, ids: Iterable[str], *, kind: str) -> str | None:
         return next(iter(ids), None)
     if (beginning := id_prefix_of(typed, kind=kind)) is None:
         return None
-    found = list(islice((each for each in ids if each.startswith(beginning)), 2))
+    found = list(islice((each for each in ids if each.startswith(beginning)), 2))  # two matches show that the text is ambiguous
     if len(found) == 2:
-        message = f"{shown(typed)[1:-1]} begins several ids, such as {' and '.join(found)}; type more of it"
+        unquoted = shown(typed)[1:-1]
+        message = f"{unquoted} begins several ids, such as {' and '.join(found)}; type more of it"
         raise InvalidRequestError(message, field=kind)
     return found[0] if found else None
 
 
 def find_flaw(name: str) -> str | None:
-    """Return why a name cannot be read reliably from its looks, such as an invisible character, or None."""
+    """Return why a reader could mistake this name for another, such as an invisible character in it. Return None if it is fine."""
     odd = next((each for each in name if not _is_plain(each)), None)
     if odd is not None:
         return f"has the character U+{ord(odd):04X}"

@@ -28,16 +28,17 @@ from aiprod_components.tensors import Waveform
 from aiprod_components.values import Footage, InputImage, VideoShape
 
 META = torch.device("meta")
-# The tensor methods that read values, which a tensor on the meta device does not have.
+# The tensor methods that read a tensor's values. They would fail on the meta device, where tensors have no values.
 VALUE_READERS = ("cpu", "item", "tolist", "__bool__", "__int__", "__float__", "__index__", "equal", "allclose")
-ONE_STAGE_PIPELINE = "ti2vid_one_stage"  # the pipeline of small dummy calls, if the family has it and the stage is not of stage 2
+# A small dummy call comes from this pipeline, if the family has it. Calls of stage 2 need the family's default pipeline.
+ONE_STAGE_PIPELINE = "ti2vid_one_stage"
 UPLOAD_SIDE = 64  # width and height of a dummy image, in pixels
 SAMPLE_RATE = 16_000  # of dummy audio
 # The request fields that a plan needs in order to include each optional stage.
 FIELDS_FOR_STAGE: Mapping[str, Mapping[str, Any]] = {
     "prompt_enhancer": {"enhance_prompt": True},
-    "denoiser_2": {"boundary_ratio": 1.0},
-    "reward": {"best_of": 2},
+    "denoiser_2": {"boundary_ratio": 1.0},  # a model's second transformer, which denoises below this noise level
+    "reward": {"best_of": 2},  # the stage that scores several candidate videos
 }
 # Caches the dummy results of the last two text encoder calls (with and without a negative prompt), keyed by family
 # and call. It is a deque instead of a dict, because families are not hashable.
@@ -45,16 +46,20 @@ _prompt_cache = deque[tuple[tuple[Family, EncodePrompt], Any]](maxlen=2)
 
 
 def trial_call(family: Family, name: str, *, is_small: bool = True) -> Call[Any]:
-    """Return a stage's call for the smallest or the default video, with ones in place of other stages' results."""
-    if name in (FLOW_STAGE, "audio_encoder"):
-        num_frames = 2 if name == FLOW_STAGE else family.grid.frames_in(2)
+    """Return a dummy call for the stage `name`, with tensors of ones in place of other stages' results.
+
+    The call is for the smallest video if `is_small` is true, and otherwise for the family's default video.
+    """
+    if name in (FLOW_STAGE, "audio_encoder"):  # these stages read only an upload, so their calls need no plan
+        num_frames = 2 if name == FLOW_STAGE else family.grid.frames_in(2)  # 2 video frames, or 2 latent frames
         video = VideoShape(num_frames, 2 * UPLOAD_SIDE, 2 * UPLOAD_SIDE, family.video.frame_rate)
+        # Both calls read a dummy upload from its beginning: from frame 0, or from second 0.0.
         return EstimateFlow(_footage(video), 0, video) if name == FLOW_STAGE else EncodeAudio(_footage(video), 0.0, video)
     plan = _plan(family, name, is_small=is_small)
     step = next(step for step in plan.steps if step.call.stage == name)
     if isinstance(step.call, DecodeVideo):
         step = replace(step, call=replace(step.call, sound=None))  # audio is muxed on the CPU, so the trial needs none
-    return _call_with_inputs(step, plan, family, {})
+    return _call_with_inputs(step, plan, family, {})  # {}: no earlier step has a result yet
 
 
 def _plan(family: Family, name: str, *, is_small: bool) -> Plan:
@@ -68,7 +73,9 @@ def _plan(family: Family, name: str, *, is_small: bool) -> Plan:
     fields |= {field: value for field, value in images.items() if field in needed and field in known}
     if "acceleration" in known:  # warm up the full VAE, which a client may ask for even if the default is the tiny decoder
         fields["acceleration"] = NO_ACCELERATION
-    if pipeline == "native" and name not in SAMPLING_STAGES:  # its passes cannot be left out on the meta device, and take seconds there
+    # With the pipeline `native`, getting the latents' shape may take all sampler steps, and they take seconds even on
+    # the meta device. So if the dummy call is for another stage than a sampler, ask for as few passes as possible.
+    if pipeline == "native" and name not in SAMPLING_STAGES:
         cheapest = {"num_inference_steps": family.limits.min_steps, "guidance_scale": 1.0}
         fields |= {field: value for field, value in cheapest.items() if field in known}
     if is_small:

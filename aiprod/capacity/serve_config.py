@@ -1,6 +1,6 @@
-"""Read a serve config's families and job slots, and write the planned replicas into a copy of that config.
+"""Read a serve config for the capacity planner, and write the replica counts that the planner chose into a copy of it.
 
-A slot is a dispatcher's capacity for one running job.
+The planner needs the config's families and job slots. A slot is a dispatcher's capacity for one running job.
 """
 
 import json
@@ -26,8 +26,8 @@ from deployments.config.settings import FamilyArgs
 from deployments.config.view import ServeConfig
 from deployments.replica.gpu import choice
 
-MAX_SLOTS = 1000  # max slots of one dispatcher; a plan that needs more gets more dispatchers
-SLOT_MARGIN = 1.25  # safety factor on the job slots that the simulation used
+MAX_SLOTS = 1000  # max slots of one dispatcher; if more slots are needed, dispatchers are added
+SLOT_MARGIN = 1.25  # safety factor on the number of slots that were in use in the planner's simulation
 
 
 @dataclass(frozen=True)
@@ -36,16 +36,16 @@ class ServedConfig:
 
     config: ServeConfig
     families: Mapping[str, Family]
-    # For each family whose files are not all on this machine: a note that says how it was planned instead.
+    # For each family whose files are not all on this machine: a note for the user on how the planner did without them.
     absent: Mapping[str, str]
-    slots: int  # the max number of a family's jobs in progress on all dispatchers; UNLIMITED if the dispatchers autoscale
+    slots: int  # max jobs of one family that all dispatchers together run at once; UNLIMITED if the dispatchers autoscale
 
     @property
     def limits(self) -> dict[Deployment, ReplicaLimits]:
         """The configured limits on concurrent calls and batch size, by family and stage."""
         return {
             (application.args.name, each.name): ReplicaLimits(each.max_ongoing_requests, each.stage_config.batch)
-            for application in self.config.pools
+            for application in self.config.pools  # the applications in which each stage has its own deployment
             for each in application.deployments
         }
 
@@ -57,10 +57,10 @@ class ServedConfig:
 
 @dataclass(frozen=True)
 class PlannedSizes:
-    """Holds the figures of a plan that go into a serve config. The mappings are keyed by (family, stage)."""
+    """Holds the planner's results that go into a serve config. The mappings are keyed by (family, stage)."""
 
     replicas: Mapping[tuple[str, str], int]
-    seconds: Mapping[tuple[str, str], float]  # the stage's longest call
+    seconds: Mapping[tuple[str, str], float]  # the duration of the stage's longest call
     visits: Mapping[tuple[str, str], int]  # the most calls that one job makes to the stage
     at_once: int  # the most jobs that were in progress at once
 

@@ -32,10 +32,10 @@ class VideoGenerator:
     first needs it. `from_pretrained` loads all stages at once.
 
     Args:
-      model: A name of `aiprod models`, ORG/NAME[@REVISION] on the Hugging Face Hub, or a folder.
-      weights: A folder or a name on the hub, where `model` is a family such as `ltx2`.
+      model: A name that `aiprod models` lists, ORG/NAME[@REVISION] on the Hugging Face Hub, or a folder.
+      weights: A folder or a name on the hub. Use it if `model` only names a family, such as `ltx2`.
       device: Such as `cpu` or `cuda:1`. By default the GPU if there is one.
-      options: The args that a family has in a server's config, such as `precision="float8"`.
+      options: The family's options, such as `precision="float8"`. They are the same as its `args` in a server's config.
 
     Raises AiprodError for a model, an option or a device that cannot be used.
     """
@@ -51,10 +51,11 @@ class VideoGenerator:
         from deployments.service.parsing.request_reader import RequestReader
 
         folder = _expand_path(weights)
-        name, self._pipeline = split_model(_expand_path(model), folder)
+        name, self._pipeline = split_model(_expand_path(model), folder)  # `model` may be MODEL/PIPELINE
         given = {key: _expand_path(value) for key, value in options.items() if value is not None}
-        self._family = check_args(resolve_args(name, folder, given)).make()
-        if error := self._family.unshared_error:  # an option needs several GPUs, and this process uses one
+        family_args = check_args(resolve_args(name, folder, given))
+        self._family = family_args.make()
+        if error := self._family.unshared_error:  # set if an option needs several GPUs; this process uses only one
             raise ConfigError(error)
         if self._pipeline:
             self._check_pipeline()

@@ -1,4 +1,4 @@
-"""Write the Markdown of model cards, escaping the user's text."""
+"""Write the Markdown of model cards (a model's README on the Hugging Face Hub), escaping the user's text."""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -17,7 +17,7 @@ def as_model_card(metadata: Mapping[str, object], paragraphs: Sequence[str]) -> 
 
 
 def as_sample(video: str, prompt: str) -> str:
-    """Return a player for a video of the repository, with its prompt below."""
+    """Return an HTML video player, with the prompt below it. `video` is the file's path in the model's repository."""
     return f'<video src="{video}" controls loop muted></video>\n\n> {as_text(prompt)}'
 
 
@@ -45,5 +45,5 @@ def as_block(text: str) -> str:
 
 
 def _ticks_around(text: str, *, min_length: int) -> str:
-    """Return more backticks than the text has in a row."""
+    """Return a run of backticks that can enclose the text: it is longer than any run of backticks in the text."""
     return "`" * max([min_length, *(len(ticks) + 1 for ticks in re.findall("`+", text))])

@@ -4,10 +4,10 @@ import re
 
 import torch
 
-# Patterns of the messages with which the CUDA allocator fails in the cases where it does not raise OutOfMemoryError.
-# Communication between ranks never causes these errors.
+# The CUDA allocator usually fails with OutOfMemoryError. These patterns match the RuntimeErrors that its failure can cause instead.
+# They are listed apart, because they never arise in the middle of an exchange between ranks (see `has_allocator_refused`).
 ALLOCATOR_MESSAGES = (
-    # The allocator queries NVML for its error message, and a MIG slice refuses the query.
+    # To write its error message, the allocator queries NVML. On a MIG slice of a GPU, that query fails.
     r"NVML_SUCCESS == r INTERNAL ASSERT FAILED",
     # No cuDNN engine could allocate its workspace.
     r"(GET|FIND) was unable to find an engine",
@@ -19,7 +19,7 @@ OTHER_MESSAGES = (
     r"CUDA_ERROR_OUT_OF_MEMORY",
     r"Triton Error \[(CUDA|HIP)\]:.*out of memory",
     r"_STATUS_\w*ALLOC\w*_FAILED",
-    # A library could not allocate its handle. In other calls these codes have other causes.
+    # A library could not allocate its handle, as in `cublasCreate(`. In other calls, these status codes have other causes.
     r"_STATUS_(INTERNAL_ERROR|NOT_INITIALIZED),? when calling `\w+Create\(",
     r"MPS backend out of memory",
     r"DefaultCPUAllocator: ",
@@ -29,8 +29,9 @@ ANY_PATTERN = re.compile("|".join((*ALLOCATOR_MESSAGES, *OTHER_MESSAGES)))
 
 
 def is_out_of_memory(error: BaseException | None) -> bool:
-    """Return whether an error or one of its causes is out of memory, even if it was wrapped as an error of a file, a
-    LoRA or a rank.
+    """Return whether an error, or any error in its chain of causes, says that memory ran out.
+
+    The causes matter, because code that loads a file or a LoRA, or that runs a rank, may wrap the error in its own.
     """
     return _matches_error_or_cause(ANY_PATTERN, error)
 

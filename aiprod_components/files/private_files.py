@@ -1,7 +1,7 @@
 """Set file permissions so that other users of a machine cannot read our stored data.
 
-A folder that is setgid and group-writable is shared on purpose, as with Kubernetes' fsGroup. Inside it the group keeps
-its permissions.
+A folder that is setgid and group-writable is shared with its group on purpose. Kubernetes' fsGroup makes such folders.
+The files that we create inside such a folder keep the group's permissions.
 """
 
 import os
@@ -14,12 +14,13 @@ SHARED_WITH_GROUP = stat.S_ISGID | stat.S_IWGRP  # the mode bits of a folder tha
 
 def denied_bits(folder: Path) -> int:
     """Return the permission bits that the files and folders which we create inside `folder` must not have."""
-    is_shared = folder.stat().st_mode & SHARED_WITH_GROUP == SHARED_WITH_GROUP
+    is_shared = (folder.stat().st_mode & SHARED_WITH_GROUP) == SHARED_WITH_GROUP
+    # S_IRWXO are the permissions of others, and S_IRWXG those of the group.
     return stat.S_IRWXO if is_shared else stat.S_IRWXO | stat.S_IRWXG
 
 
 def make_private_folder(folder: Path) -> None:
-    """Create a folder that other users cannot enter. One that exists stays as it is."""
+    """Create a folder that other users cannot enter. An existing folder keeps its permissions."""
     if not folder.is_dir():
         folder.parent.mkdir(parents=True, exist_ok=True)
         folder.mkdir(0o777 & ~denied_bits(folder.parent), exist_ok=True)

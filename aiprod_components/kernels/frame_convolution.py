@@ -10,17 +10,19 @@ from aiprod_components.kernels.convolution import ONEDNN_DEVICE_TYPES
 
 def convolve_frames(x: Float[Tensor, "T H W C"], weight: Float[Tensor, "D C k h w"], *, stride: int = 1) -> Float[Tensor, "t H W D"]:
     """Apply a 3D convolution without a bias. `stride` applies to time only."""
-    _, _, depth, height, width = weight.shape
-    padding = (0, height // 2, width // 2)
+    _, _, kernel_frames, kernel_height, kernel_width = weight.shape
+    padding = (0, kernel_height // 2, kernel_width // 2)
     # A kernel that spans a single frame is a 2D convolution.
-    if depth == 1:
+    if kernel_frames == 1:
         return convolve_planes(x[::stride], weight[:, :, 0], padding=padding[1:])
-    volume = x[None].movedim(-1, 1)
+    volume = x[None].movedim(-1, 1)  # 1 C T H W
     if x.dtype == torch.float32 and x.device.type in ONEDNN_DEVICE_TYPES:
-        made = torch.mkldnn_convolution(volume, weight, None, padding, (stride, 1, 1), (1, 1, 1), 1)
+        # Call oneDNN directly, which has fast 3D kernels for x86 CPUs.
+        # The arguments after the weight are the bias, padding, stride, dilation and groups.
+        convolved = torch.mkldnn_convolution(volume, weight, None, padding, (stride, 1, 1), (1, 1, 1), 1)
     else:
-        made = F.conv3d(volume, weight, None, (stride, 1, 1), padding)
-    return made[0].movedim(0, -1)
+        convolved = F.conv3d(volume, weight, None, (stride, 1, 1), padding)
+    return convolved[0].movedim(0, -1)
 
 
 def convolve_planes(

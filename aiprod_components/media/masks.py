@@ -1,7 +1,8 @@
 """Read an image or a video as a mask, which selects pixels in each frame.
 
-The sandbox sends each pixel's level (its brightest channel) and alpha as they are stored, without colour management.
-`mask_meaning.py` decides which pixels are selected.
+An upload is decoded in the sandbox, a child process without rights. For each pixel, the sandbox answers with two
+values: the "level" (the brightest colour channel) and the alpha. Both are as stored, without colour management.
+From these values, `mask_meaning.py` decides which pixels are selected.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -18,23 +19,24 @@ from aiprod_components.values import Footage, InputImage, Loss, VideoShape, exac
 
 VALIDATION_LIMITS = Limits(cpu_seconds=60, wall_seconds=180.0)  # limits for validating a mask video while its client waits
 
-PackedFrame = UInt16[np.ndarray, "H W"]  # a frame with both values packed into one number per pixel: 256 * alpha + level
+PackedFrame = UInt16[np.ndarray, "H W"]  # a frame with one number per pixel: 256 * alpha + level
 RepeatedFrame = tuple[PackedFrame, int]  # a frame, and the number of consecutive output frames that repeat it
 
 
 @dataclass(frozen=True)
 class Mask:
-    """How strongly each pixel of each frame is selected, from 0 to 255, and the warnings for the client.
+    """A mask that has been read for a video."""
 
-    Equal frames may share one array.
-    """
-
-    frames: list[UInt8[np.ndarray, "H W"]]
-    warnings: list[str]
+    frames: list[UInt8[np.ndarray, "H W"]]  # how strongly each pixel is selected, from 0 to 255; equal frames may share an array
+    warnings: list[str]  # for the client
 
 
 def read_mask(mask: InputImage | Footage, video: VideoShape, *, field: str, watch: Callable[[], None] = lambda: None) -> Mask:
-    """Read a mask for the frames of `video`, cropped as footage is. Raises InvalidMediaError. `watch` is called at every frame."""
+    """Read a mask for the frames of `video`. Raises InvalidMediaError.
+
+    The mask is cropped around its middle and resized, like an uploaded video (`Footage`), so that the two stay aligned.
+    `field` names the request's field, for messages. `watch` is called at every frame.
+    """
     if isinstance(mask, InputImage):
         return _read_still(mask, video, field=field)
     task = _video_task(mask, video, field=field)
@@ -43,12 +45,13 @@ def read_mask(mask: InputImage | Footage, video: VideoShape, *, field: str, watc
 
 
 def validate_mask(mask: InputImage | Footage, video: VideoShape, *, field: str) -> list[str]:
-    """Return the warnings of `read_mask`, with one frame in memory at a time. Raises InvalidMediaError."""
+    """Return the warnings that `read_mask` would give, but hold only one frame in memory at a time. Raises InvalidMediaError."""
     if isinstance(mask, InputImage):
         return _read_still(mask, video, field=field).warnings
     task = _video_task(mask, video, field=field)
     with read_in_sandbox([task], limits=VALIDATION_LIMITS) as answers:
-        return _as_warnings(interpret_mask(_count(_receive(task, answers, video))), field=field)
+        counts = _count(_receive(task, answers, video))  # how often each pair of alpha and level occurs
+        return _as_warnings(interpret_mask(counts), field=field)
 
 
 def mask_arguments(video: VideoShape) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""Score a text or an image with a classifier from a `transformers` folder."""
+"""Score a text or an image with a classifier that is stored in the format of `transformers`, such as for moderation."""
 
 import json
 from functools import partial
@@ -13,17 +13,16 @@ from aiprod_components.errors import UnsupportedOptionError
 from aiprod_components.models.pretrained import load_pretrained
 from aiprod_components.models.text.tokenizer_files import read_tokenizer
 
-# A long text is classified in overlapping windows: the max tokens in a window, and the tokens by which windows
-# overlap.
-WINDOW_TOKENS = 512
-OVERLAP_TOKENS = 32
+# A long text is classified in overlapping windows.
+WINDOW_TOKENS = 512  # max tokens in a window
+OVERLAP_TOKENS = 32  # tokens that two consecutive windows share
 
 
 class Classifier:
     """A text or image classifier.
 
-    Loading raises CheckpointError or UnsupportedOptionError, whose messages name `option`, the setting that chose the
-    folder. `is_exclusive` is true if exactly one label applies to an input, so that the scores add up to 1.
+    `option` is the name of the setting that chose `folder`, for error messages.
+    The constructor raises CheckpointError or UnsupportedOptionError.
     """
 
     def __init__(self, folder: Path, *, reads_text: bool, option: str, device: torch.device) -> None:
@@ -32,16 +31,17 @@ class Classifier:
                 f"{option} {folder} is a timm model, and timm is not installed; run `pip install timm torchvision` "
                 "where the moderator runs, with torchvision from the same index as torch"
             )
-        # Slow to import.
+        # Imported here, because the import is slow.
         from transformers import AutoImageProcessor, AutoModelForImageClassification, AutoModelForSequenceClassification
 
-        reader = read_tokenizer if reads_text else partial(AutoImageProcessor.from_pretrained, backend="pil")
-        network = AutoModelForSequenceClassification if reads_text else AutoModelForImageClassification
-        what = "a text classifier" if reads_text else "an image classifier"
-        self._preprocessor, loaded = load_pretrained(folder, reader=reader, network=network, what=what, option=option)
+        load_preprocessor = read_tokenizer if reads_text else partial(AutoImageProcessor.from_pretrained, backend="pil")
+        network_class = AutoModelForSequenceClassification if reads_text else AutoModelForImageClassification
+        expected = "a text classifier" if reads_text else "an image classifier"  # for the error if the folder holds something else
+        self._preprocessor, loaded = load_pretrained(folder, reader=load_preprocessor, network=network_class, what=expected, option=option)
         self._network: Any = loaded.to(device, torch.float32)
         config = self._network.config
         self.labels: list[str] = [config.id2label[number] for number in range(config.num_labels)]
+        # Whether exactly one label applies to an input, so that the scores add up to 1.
         self.is_exclusive = config.problem_type != "multi_label_classification" and config.num_labels > 1
 
     @torch.inference_mode()
@@ -49,12 +49,13 @@ class Classifier:
         """Return each label's score from 0 to 1, for an image or for each window of a text."""
         inputs = ({name: part.to(self._network.device) for name, part in window.items()} for window in self._windows(item))
         logits = torch.cat([self._network(**window).logits for window in inputs])
-        logits = logits.where(logits.isfinite(), torch.nan)  # an overflow must not look like a score of 0
+        # Turn infinite logits into NaN. An overflow to -inf would otherwise look like a valid score of 0.
+        logits = logits.where(logits.isfinite(), torch.nan)
         scores = logits.softmax(dim=-1) if self.is_exclusive else logits.sigmoid()
         return [dict(zip(self.labels, window, strict=True)) for window in scores.tolist()]
 
     def _windows(self, item: str | Image.Image) -> list[dict[str, torch.Tensor]]:
-        """Return each window as a batch of its own: not every tokenizer can pad."""
+        """Return each window as a separate batch, because not every tokenizer can pad the windows to one length."""
         if not isinstance(item, str):
             side = max(item.size)  # most processors would cut off the sides of a wide frame
             return [dict(self._preprocessor(images=item.resize((side, side)), return_tensors="pt"))]

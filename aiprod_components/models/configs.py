@@ -19,13 +19,7 @@ Stride = tuple[int, int, int]  # in time, height and width
 
 @dataclass(frozen=True)
 class BackboneConfig:
-    """The sizes of a backbone.
-
-    A token covers `patch` neighbouring latents of one row. With `passes_latents`, a skip connection leads from the noisy
-    latents to the output. Each block multiplies its input by `skip` before it adds its update. With `cross_gate`,
-    cross-attention has a learnt gate too, which starts at zero. Tokens are multiplied by `input_scale` before the first
-    block; since all blocks are pre-norm, that has the effect of dividing every block's update by it.
-    """
+    """The sizes of a backbone, which is the network that denoises in AIPROD v2."""
 
     network: ClassVar[str] = "HybridBackbone"  # the network's class, as a key of `NETWORKS` in `aiprod_v2/builder.py`
     latent_channels: int
@@ -35,28 +29,32 @@ class BackboneConfig:
     convolution_blocks: int
     text_width: int = 256  # the width of the prompt embeddings
     feed_forward: int = 4  # the feed-forward's inner width, as a multiple of `width`
-    skip: float = 0.9
-    # Shortest and longest wavelength of the rotary embedding, in seconds and in pixels.
-    periods: tuple[float, float] = (0.25, 20.0)
-    pixel_periods: tuple[float, float] = (32.0, 4096.0)
-    patch: int = 1
-    passes_latents: bool = False
-    cross_gate: bool = False
+    skip: float = 0.9  # each block multiplies its input by this factor before it adds its update
+    # The shortest and the longest wavelength of the rotary embedding.
+    periods: tuple[float, float] = (0.25, 20.0)  # in time, in seconds
+    pixel_periods: tuple[float, float] = (32.0, 4096.0)  # in space, in pixels
+    patch: int = 1  # a token covers this many neighbouring latents of one row
+    passes_latents: bool = False  # whether a skip connection leads from the noisy latents to the output
+    cross_gate: bool = False  # whether cross-attention has a learnt gate too, which starts at zero
+    # Tokens are multiplied by this factor before the first block. All blocks normalize their input, so the effect is
+    # that every block's update is divided by this factor.
     input_scale: float = 1.0
 
 
 @dataclass(frozen=True)
 class AudioStreamConfig:
-    """Sizes of the audio stream: its backbone (no convolution blocks), and the widths of the video backbone and of the bridge to it.
+    """The sizes of the audio stream: a second backbone, which denoises audio alongside the video's backbone.
 
-    The audio's noise odds, sigma / (1 - sigma), are `lag` times the video's. So the audio is denoised later than the video,
-    and can adapt to it.
+    The two backbones exchange information through layers called bridges.
+
+    Audio can be denoised later than the video, so that it can adapt to the video. For that, the audio's ratio of noise
+    to signal, sigma / (1 - sigma), is `lag` times the video's ratio.
     """
 
     network: ClassVar[str] = "SoundStream"
-    sound: BackboneConfig
-    video_width: int
-    bridge_width: int
+    sound: BackboneConfig  # the audio's backbone, which has no convolution blocks
+    video_width: int  # the width of the video's backbone
+    bridge_width: int  # the inner width of the bridges
     lag: float = 1.0
 
     def lagging(self, sigma: Any) -> Any:

@@ -10,28 +10,27 @@ from aiprod_components.devices.vae_memory import MemoryBudget
 
 Size = tuple[int, int, int]  # latent frames, height and width
 
-WORKSPACE_FACTOR = 1.25  # safety factor, since neither cuDNN's workspaces nor other requests' states are counted
+WORKSPACE_FACTOR = 1.25  # safety factor on memory estimates, which leave out cuDNN's workspaces and other requests' tensors
 FRAME_BYTES = 12  # bytes per pixel of the buffer that tiles are blended into
 
 
 @dataclass(frozen=True)
 class Footprint:
-    """A VAE's peak number of activation values per pixel of a frame, counted on the meta device at its published widths.
+    """Describes how a VAE's peak memory grows with the size of a tile, as a number of activation values.
 
-    The peak is `first` for one latent frame, plus `later` for each further frame, up to the `at_once` frames that the VAE
-    processes together (None: all). `pairs` is the number of values for each pair of latents, for VAEs whose attention mask
-    can be larger than all else.
+    The numbers were counted on the meta device, for the VAE with the layer widths that it was published with.
     """
 
-    first: int
-    later: int = 0
-    at_once: int | None = None
-    pairs: int = 0
+    first: int  # values per pixel of a frame, for the first latent frame
+    later: int = 0  # additional values per pixel, for each further latent frame
+    at_once: int | None = None  # max latent frames that the VAE processes together; None if it processes all together
+    pairs: int = 0  # values for each pair of latents, for a VAE whose attention mask can be larger than its activations
 
     def numbers(self, tile: Size, *, space: int) -> int:
-        """Return the peak number of values for a tile whose latents are `space` pixels wide."""
+        """Return the peak number of values for a tile. One latent covers `space` x `space` pixels."""
         frames = min(tile[0], self.at_once or tile[0])
-        area = tile[1] * tile[2]
+        area = tile[1] * tile[2]  # latents per frame
+        # The peak is in either the activations or the attention mask.
         return max(area * space**2 * (self.first + self.later * (frames - 1)), self.pairs * (frames * area) ** 2)
 
 
@@ -43,9 +42,9 @@ class Cut(NamedTuple):
 
 
 def find_cuts(length: int, *, small: int, overlap: int) -> list[Cut]:
-    """Return the ways to cut an axis of `length` latents into 1, 2, 3, ... overlapping tiles, until a tile is at most `small`.
+    """Return the ways to cut an axis of `length` latents into 1, 2, 3, ... tiles that overlap by `overlap` latents.
 
-    `small` must exceed `overlap`.
+    The list ends with the first cut whose tiles have at most `small` latents. `small` must exceed `overlap`.
     """
     cuts = [Cut(1, length)]
     while cuts[-1].size > small:

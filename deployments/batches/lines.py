@@ -20,10 +20,13 @@ from deployments.storage.artifacts import ArtifactStore, batch_file_key
 
 MAX_CUSTOM_ID_LENGTH = 512  # max characters of a line's `custom_id`
 CHUNK_BYTES = 1 << 18  # size of one read from the artifact store
-# These two patterns find a line's `custom_id`, and its end user's name, even if the line is not valid JSON.
+# These two patterns find a line's `custom_id` and its end user, even if the line is not valid JSON. An end user is a
+# tenant's own customer, whom a request names in its field `user` or `safety_identifier`.
 CUSTOM_ID = re.compile(rb'"custom_id"\s*:\s*("(?:[^"\\]|\\.){1,%d}")' % MAX_CUSTOM_ID_LENGTH)
 USER = re.compile(rb"""["'](?:user|safety_identifier)["']\s*:\s*(?:("(?:[^"\\]|\\.)*+")|'([^']*+)')""")
-ERASED_LINE = b'"erased"'  # overwrites an erased line; any line that names an end user is at least this long
+# When an end user's data are erased, that user's lines are overwritten with this text, padded to their old length.
+# The text always fits, because any line that names an end user is at least this long.
+ERASED_LINE = b'"erased"'
 ERASED_MESSAGE = "the line was erased with its end user's data"
 
 
@@ -32,10 +35,10 @@ class Line:
     """Holds one line of the input file that is not blank."""
 
     number: int  # its line number, from 1, counting blank lines too
-    end: int  # offset in the file of the byte after the line
+    end: int  # offset in the file of the first byte after the line
     text: bytes
-    start: int = 0  # offset in the file of its first byte
-    tries: int = 0  # failed attempts to download its media
+    start: int = 0  # offset in the file of the line's first byte
+    tries: int = 0  # failed attempts to download the media that its request names
 
     def custom_id(self) -> str | None:
         """Return the line's `custom_id`, or None. If the line is not valid JSON, search its text for the id."""
@@ -54,7 +57,8 @@ class Line:
         try:
             record = self._record()
             fields = record["body"] if isinstance(record.get("body"), dict) else {}
-            found = translate(Body(fields, is_json=True)).fields.get("user", record.get("user"))
+            translated = translate(Body(fields, is_json=True))  # maps other APIs' field names to ours
+            found = translated.fields.get("user", record.get("user"))
         except InvalidRequestError:
             if written := USER.search(self.text):
                 with suppress(ValueError):

@@ -8,10 +8,10 @@ from aiprod_components.files.written_values import matching
 
 
 class ScorerArgs(BaseModel):
-    """Configures a scorer of texts or images: a local `transformers` classifier, or with `url` a server with OpenAI's moderations API.
+    """Configures a scorer of texts or images: a local `transformers` classifier or, if `url` is set, an OpenAI-style moderation server.
 
     model         the classifier's folder, or ORG/NAME on the hub; with `url`, the model's name on that server
-    refuse        for each label, the lowest score that is refused; with `url`, in addition to what the server flags
+    refuse        maps labels to thresholds; a score at or above its threshold is refused, and so is what the server at `url` flags
     url           the server's address, ending in /v1
     key_variable  the environment variable with the server's API key
     timeout_s     seconds for the server to score one text or image; a local classifier counts as hung after ten times as long
@@ -33,7 +33,7 @@ class ScorerArgs(BaseModel):
 
 
 class ModerationArgs(BaseModel):
-    """Configures [moderation](../operating/moderation.md) of all jobs. Without `text` or `pictures`, that kind of content is not checked.
+    """Configures [moderation](../operating/moderation.md) of all jobs. If `text` or `pictures` is not set, that content is not checked.
 
     text               scores prompts
     pictures           scores uploaded images and videos, and all frames before they are shown

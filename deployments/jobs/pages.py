@@ -1,7 +1,8 @@
 """Read a tenant's jobs, files or batches page by page, in the order of their creation.
 
-A client asks for the next page with a cursor: `after`, the id of the last row that it got. That row may have been
-deleted since. So a database trigger records the id and creation time of every deleted row in `deleted_rows`.
+A client asks for the next page with a cursor: `after`, the id of the last row that it got. The next page starts at that
+row's creation time, but the row may have been deleted since. So a database trigger records the id and creation time of
+every deleted row in `deleted_rows`.
 """
 
 from collections.abc import Sequence
@@ -15,7 +16,7 @@ from deployments.jobs.db.database import Database
 from deployments.jobs.tables import deleted_rows
 
 CURSOR_DAYS = 7  # how long a deleted row's id still works as a cursor
-# What error messages call a row of each table.
+# What error messages call a row of each table. `operator_acts` is the audit log.
 NOUNS = {"jobs": "video", "files": "file", "batches": "batch", "operator_acts": "act"}
 
 
@@ -31,23 +32,23 @@ def read_page(
 ) -> tuple[Sequence[Row[*tuple[Any, ...]]], bool]:
     """Return a page of the rows that the query `wanted` selects from `table`, and whether more follow.
 
-    `tenant` None means all tenants. `order` is "asc" or "desc".
+    If `tenant` is None, the rows of all tenants are read. `order` is "asc" or "desc".
     Raises NotFoundError if the id `after` is unknown, or belongs to another tenant.
     """
     key = (table.c.created_at, table.c.id)
-    is_falling = order == "desc"
-    page = wanted.where(_is_of(table, tenant)).limit(limit + 1)
-    page = page.order_by(*(column.desc() if is_falling else column for column in key))
+    is_descending = order == "desc"
+    page = wanted.where(_is_of(table, tenant)).limit(limit + 1)  # one extra row shows whether more follow
+    page = page.order_by(*(column.desc() if is_descending else column for column in key))
     if after is not None:
         cursor = tuple_(*find_cursor(connection, table, tenant=tenant, id=after))
-        page = page.where(tuple_(*key) < cursor if is_falling else tuple_(*key) > cursor)
+        page = page.where(tuple_(*key) < cursor if is_descending else tuple_(*key) > cursor)
     rows = connection.execute(page).all()
     return rows[:limit], len(rows) > limit
 
 
 def purge_cursors(database: Database) -> None:
     """Forget the rows that were deleted more than CURSOR_DAYS ago."""
-    # A subquery is computed only once, so the index can be used.
+    # `Clock()` is the database's current time. In a subquery it is computed once, and not per row, so the index can be used.
     oldest = select(Clock() - CURSOR_DAYS * 86_400).scalar_subquery()
     with database.write(durable=False) as connection:
         connection.execute(delete(deleted_rows).where(deleted_rows.c.deleted_at < oldest))

@@ -1,7 +1,7 @@
 """Turn a request's body into a stored job: plan it, store its uploads, then write the job's row.
 
-Requests by HTTP and gRPC take this path, and so do the lines of batches. The uploads come first, since a dispatcher may
-claim a job as soon as its row exists.
+Requests by HTTP and gRPC take this path, and so do the lines of batches. The uploads are stored before the row is
+written, since a dispatcher may claim a job as soon as its row exists.
 """
 
 import asyncio
@@ -33,16 +33,16 @@ class Origin:
 
     tenant: str
     key_id: str | None = None
-    remixed_from: str | None = None  # the id of the video that it is made from
+    remixed_from: str | None = None  # for a remix: the id of the video that the new video is made from
     idempotency_key: str | None = None
     body_hash: str | None = None  # detects an idempotency key that is reused for another request
     traceparent: str | None = None  # the request's W3C trace context
-    deadline: float | None = None  # the deadline of its batch, in Unix seconds
+    deadline: float | None = None  # for a line of a batch: the batch's deadline, in Unix seconds
 
 
 @dataclass(frozen=True)
 class PreparedJob:
-    """Holds a job that has no row yet, and the keys of its stored uploads."""
+    """Holds a job that has no row yet, and the keys of its uploads in the artifact store."""
 
     job: NewJob
     uploads: tuple[str, ...]
@@ -51,10 +51,13 @@ class PreparedJob:
 class Intake:
     """Turns request bodies into jobs.
 
-    Call `plan` and then `submit`, both inside `budget.hold`, which limits the memory that uploads take.
+    Call `plan` and then `submit`. Make both calls inside `self.budget.hold`, which limits the memory that uploads take.
 
-    To write the job and other rows in one transaction, replace `submit` by `prepare`, followed by `create` or `discard`.
-    Call `Storage.check_space` before that transaction.
+    A caller may need to write the job and other rows in one transaction. Such a caller replaces `submit` by these steps:
+
+    1. Call `prepare`, which stores the uploads.
+    2. Call `Storage.check_space`, before the transaction begins.
+    3. Call `create` inside the transaction. If the job gets no row, call `discard` to delete the uploads.
     """
 
     def __init__(self, args: ApiArgs, reader: RequestReader, storage: Storage) -> None:
@@ -65,8 +68,11 @@ class Intake:
         self.budget = UploadBudget()
 
     async def plan(self, body: Body, *, tenant: str, charge: ChargeBytes) -> PlannedRequest:
-        """Fetch a body's media by their URLs or file ids, then validate and plan it. `charge` adds their bytes to the upload budget."""
-        async with self.threads.reserve(tenant, media=has_media(body)) as run:
+        """Fetch the media that a body names by URL or file id, then validate the body and plan it.
+
+        `charge` is called with the sizes of the fetched media, to count them against the upload budget.
+        """
+        async with self.threads.reserve(tenant, media=has_media(body)) as run:  # `run` calls a function in a thread
             body = await run(self._reader.as_json, body)
             body = await download_media(body, self._outgoing, charge)
             body = await read_stored_media(body, self._storage, tenant=tenant, charge=charge)

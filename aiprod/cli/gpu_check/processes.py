@@ -1,6 +1,7 @@
 """Run an object in a child process, and call its methods through a pipe.
 
-The GPU checks run in such a child process. Multi-GPU checks also start their ranks this way, instead of as Ray actors.
+The checks of `aiprod doctor --gpu` run in such a child process. The checks that use several GPUs also start their
+ranks as child processes, whereas a server starts its ranks as Ray actors.
 """
 
 import faulthandler
@@ -31,18 +32,19 @@ class ChildError(UnavailableError):
 class Child:
     """Runs an object in a new process. The process builds the object by calling `maker(*arguments)`.
 
-    `maker` is an import path, `package.module:name`. With a `log`, the child's output goes to that file, and `end` also
-    kills the processes that the child has started.
+    `maker` is an import path, `package.module:name`. If `log` is given, the child's output goes to that file. The child
+    then also gets its own process group, so that `Child.end` kills the processes that the child has started too.
     """
 
     def __init__(self, maker: str, *arguments: Any, log: Path | None = None) -> None:
         self._pipe, child_end = PROCESSES.Pipe()
         self._process = PROCESSES.Process(target=_serve_calls, args=(child_end, log, maker, arguments))
         self._log = log
-        os.environ["PYTHONSAFEPATH"] = "1"  # multiprocessing starts `python -c`, which would import from the current folder
+        # multiprocessing starts `python -c`. Without this variable, the child would import modules from the current folder.
+        os.environ["PYTHONSAFEPATH"] = "1"
         self._process.start()
         child_end.close()
-        self._pending = 1  # calls without a reply yet; the child also replies once the object is built
+        self._pending = 1  # the number of replies still to come; the first reply says that the object is built
 
     def send(self, method: str, *arguments: Any) -> None:
         """Call a method of the object, without waiting for the result."""

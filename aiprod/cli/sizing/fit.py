@@ -26,19 +26,25 @@ if TYPE_CHECKING:  # torch takes seconds to import
 MIN_IDLE_SECONDS = 0.5  # a stage in which the GPU idles this long gets a note in the output
 
 
-@shipped_configs(warn)
+@shipped_configs(warn)  # if a model's configs cannot be fetched from the hub, use the copies that AIPROD ships
 def fit(
-    model: Annotated[str, typer.Argument(help="A family, FAMILY/PIPELINE, a short name, ORG/NAME, or a folder.", show_default=False)],
-    card: Annotated[str, typer.Option(help="A GPU, such as H100, its memory, such as 80GB, or a report of `doctor --gpu`.")] = "80GB",
+    model: Annotated[
+        str, typer.Argument(help="A name from `aiprod models`, FAMILY/PIPELINE, ORG/NAME on the hub, or a folder.", show_default=False)
+    ],
+    card: Annotated[
+        str, typer.Option(help="The GPU: a name such as H100, a memory size such as 80GB, or a JSON report of `aiprod doctor --gpu`.")
+    ] = "80GB",
     size: Annotated[str | None, typer.Option(metavar="WxH", help="Size in pixels. [default: the model's]")] = None,
     num_frames: Annotated[int | None, typer.Option("--frames", help="Length in frames. [default: the model's]")] = None,
     steps: Annotated[int | None, typer.Option("--steps", help="Denoising steps of the first stage. [default: the model's]")] = None,
     acceleration: Annotated[str | None, typer.Option(help="none (exact) or regular (fast). [default: the model's]")] = None,
-    weights: Annotated[str | None, typer.Option(help="The folder of weights, or ORG/NAME, of which only configs are read.")] = None,
+    weights: Annotated[str | None, typer.Option(help="The folder of weights, or ORG/NAME. Only its config files are read.")] = None,
     arg: FamilyArg = None,
-    picture: Annotated[bool, typer.Option("--picture", help="Plan image-to-video, as for every model that needs an image.")] = False,
-    save: Annotated[Path | None, typer.Option(help="Write a serve config for the GPUs of this machine, or for --count of --card.")] = None,
-    count: Annotated[int, typer.Option(min=1, help="How many GPUs to plan a layout for; --save prefers this machine's.")] = 1,
+    picture: Annotated[bool, typer.Option("--picture", help="Plan image-to-video. Implied for a model that needs an image.")] = False,
+    save: Annotated[
+        Path | None, typer.Option(help="Write a serve config for this machine's GPUs. If it has none, for --count GPUs of the kind --card.")
+    ] = None,
+    count: Annotated[int, typer.Option(min=1, help="How many GPUs to plan a layout for. --save uses this machine's GPUs, if any.")] = 1,
     pools: AsPools = False,
     as_json: AsJson = False,
 ) -> None:
@@ -56,7 +62,7 @@ def fit(
         if "weights" not in args and args["name"] != "miniature":
             raise InvalidRequestError("--save needs the folder of weights that will be served; name it with --weights", field="weights")
     gpu_kind = find_gpu(card, also=OLDER_GPUS)
-    if pipeline in REQUIRED_MEDIA:
+    if pipeline in REQUIRED_MEDIA:  # the pipeline needs an upload, such as a video
         way_out = f"leave /{pipeline} out"
         raise InvalidRequestError(
             f"pipeline {pipeline} needs {REQUIRED_MEDIA[pipeline]}, and a rehearsal has none; {way_out}", field="model"

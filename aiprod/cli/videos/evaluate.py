@@ -15,15 +15,17 @@ from aiprod_components.hub.repositories import fetch_folder
 
 Folder = Annotated[Path, typer.Argument(help="A folder of .mp4, .mov or .webm files.", show_default=False)]
 I3D = Annotated[
-    Path | None, typer.Option("--fvd", help="i3d_torchscript.pt, for FVD. It runs as a program: take it from a source you trust.")
+    Path | None,
+    typer.Option("--fvd", help="Measure FVD with this file, i3d_torchscript.pt. It contains code that is run: use a source you trust."),
 ]
-AlexNet = Annotated[Path | None, typer.Option("--lpips", help="alexnet-owt-7be5be79.pth of torchvision, for LPIPS.")]
+AlexNet = Annotated[Path | None, typer.Option("--lpips", help="Measure LPIPS with this file, torchvision's alexnet-owt-7be5be79.pth.")]
 Dino = Annotated[
     str | None,
     typer.Option(metavar="MODEL", help=f"For real footage: a DINOv2 on the hub, a folder, or `default` for {DEFAULT_PARTS['dinov2']}."),
 ]
 
-# The printed label of each distance, by its field in the result of `compare_videos`.
+# The printed label of each distance, by its field in the result of `compare_videos`. A Fréchet distance compares the
+# folders as two distributions, and the paired distances compare video by video. "The reward" is the miniature's reward model.
 METRIC_LABELS = {
     "dinov2_frechet": "Fréchet distance of DINOv2's features",
     "dinov2_paired": "cosine distance of DINOv2's features in pairs",

@@ -1,7 +1,10 @@
-"""Detect that the active cluster has lost Ray's state in Redis, and replace the cluster by an upgrade to the same spec.
+"""Detect that a Ray cluster has lost the state that its head stores in Redis, and replace that cluster.
 
-After Redis has lost its data, running replicas go on, but no new replica can start. If the head then restarts, it finds records of
-actors without the code of their classes, and never recovers. A new cluster is not affected, because it uses its own keys in Redis.
+After Redis has lost its data, running replicas go on, but no new replica can start. If the head then restarts, it finds
+records of actors without the code of their classes, and never recovers.
+
+A new cluster is not affected, because it uses its own keys in Redis. So this module makes KubeRay perform an upgrade
+in which only an annotation changes. The "active" cluster is the one that serves requests now.
 """
 
 from collections.abc import Callable
@@ -18,13 +21,15 @@ CHECK_SECONDS = 120.0  # interval between checks of the head; nothing announces 
 RECHECK_SECONDS = 20.0  # the shorter interval after a check has found a problem
 LOST_SECONDS = 120.0  # Serve must be down this long before the state counts as lost; a recovering head is much faster
 RETRY_SECONDS = 120.0  # time for KubeRay to begin a replacement, before another is requested
-REPLACED_ANNOTATION = "aiprod-replaced"  # an annotation of the head's template, with the times of the last replacements
-MAX_REPLACEMENTS = 3  # per PERIOD
+# The annotation that lists the times of the last replacements. It is on the head's pod template, so changing it makes
+# KubeRay start a new cluster.
+REPLACED_ANNOTATION = "aiprod-replaced"
+MAX_REPLACEMENTS = 3  # max replacements within PERIOD
 PERIOD = timedelta(days=1)
 
 
 class StateWatch:
-    """Asks the active cluster's head for its state, and replaces the cluster when that is gone."""
+    """Checks whether the active cluster's head still has Ray's state, and replaces the cluster if the state is lost."""
 
     def __init__(self, server: ApiServer, *, say: Callable[[str], None]) -> None:
         self._server = server
@@ -37,6 +42,7 @@ class StateWatch:
 
     @property
     def is_in_doubt(self) -> bool:
+        """Whether the last check found that Redis has lost Ray's records (FORGOTTEN), or that Serve is down."""
         return self._state in (HeadState.FORGOTTEN, HeadState.DOWN)
 
     def step(self, service: Service, active: Cluster) -> None:
@@ -48,9 +54,11 @@ class StateWatch:
             self._state = None
         # A head pod that outlives its grace period is on a lost node. KubeRay still counts that pod, and so starts no other head.
         is_stranded = bool(heads) and all(pod.is_overdue for pod in heads)
+        # `seconds(condition)` returns for how long the condition has been true without interruption.
         is_down = self._down_timer.seconds(self._state is HeadState.DOWN and not active.applications) >= LOST_SECONDS
         is_forgotten = self._forgotten_timer.seconds(self._state is HeadState.FORGOTTEN) > RECHECK_SECONDS
 
+        # A cluster that was marked as lost has recovered: in both of these states, its applications run.
         if active.is_lost and self._state in (HeadState.WHOLE, HeadState.FORGOTTEN):
             clusters.mark_lost(self._server, service, active, is_lost=False)
             self._say(f"cluster {active.name} has its applications again")

@@ -1,4 +1,7 @@
-"""Make sample videos during fine-tuning, with and without the LoRA from the same seed. They use the stages that serve requests."""
+"""Make sample videos during fine-tuning, so that the user can see what the LoRA has learnt.
+
+Each sample is made with and without the LoRA, from the same seed, by the same stages that serve requests.
+"""
 
 import gc
 from collections.abc import Sequence
@@ -34,16 +37,17 @@ RECIPE_FIELDS = {"num_inference_steps": "samples.steps", "prompt": "samples.prom
 
 @dataclass(frozen=True)
 class TrainedModel:
-    """Describes how to generate with a training result: the family that loads it, and the LoRAs' names (none after
-    full fine-tuning).
-    """
+    """Describes how to generate videos with the result of a training run."""
 
-    family: Family
-    loras: tuple[str, ...] = ()
+    family: Family  # the family that loads the trained weights or LoRAs
+    loras: tuple[str, ...] = ()  # the names of the trained LoRAs; empty after full fine-tuning
 
 
 def step_folder_name(step: int, expert: str = "") -> str:
-    """Return the name of the subfolders for a step's samples and LoRA. `expert` labels the denoiser, if the model has two."""
+    """Return the name of the subfolders for a training step's samples and LoRA, such as "000500".
+
+    Some models, such as Wan 2.2, have two denoisers. `expert` then says which of them is trained, and begins the name.
+    """
     return f"{expert}-{step:06}" if expert else f"{step:06}"
 
 
@@ -65,8 +69,8 @@ def with_sampling_options(family: Family, recipe: TuningRecipe) -> Family:
 
 
 def check_samples(recipe: TuningRecipe, family: Family, clips: Sequence[Clip]) -> None:
-    """Raise InvalidRequestError where the samples cannot be made."""
-    unused = Path()  # plans need no latents and write no file
+    """Raise InvalidRequestError if the samples cannot be made."""
+    unused = Path()  # a placeholder for the latents' file and the output folder: planning reads and writes neither
     examples = [Example(clip.row.name, clip.row.caption, clip.bucket, unused, source=clip.row.video) for clip in clips if clip.bucket]
     try:
         Sampler(recipe, family, examples, folder=unused).plan(family)

@@ -1,4 +1,8 @@
-"""Describe the sparse attention methods that Wan models are trained for (VSA, SLA), and how checkpoints name their extra layer."""
+"""Describe the sparse attention methods for which some Wan models are trained.
+
+The methods are Video Sparse Attention (VSA) and Sparse-Linear Attention (SLA). Each adds a layer to the network.
+Checkpoints store that layer under various names, which this module maps to one name.
+"""
 
 import re
 from collections.abc import Iterable, Mapping
@@ -10,14 +14,11 @@ T = TypeVar("T")
 
 @dataclass(frozen=True)
 class SparseMethod:
-    """A sparse attention method, which adds one layer to each self-attention.
-
-    `layer` is that layer's name within `attn1`. `stored` lists the names that checkpoints use for it, relative to its block.
-    """
+    """A sparse attention method, which adds one layer to each self-attention."""
 
     title: str  # the method's name in messages
-    layer: str
-    stored: tuple[str, ...]
+    layer: str  # our name for the added layer, inside diffusers' self-attention module `attn1`
+    stored: tuple[str, ...]  # the names that checkpoints use for the added layer, relative to the transformer block
 
     @property
     def pattern(self) -> str:
@@ -37,8 +38,8 @@ class SparseMethod:
 
 
 SELF_ATTENTION = ("attn1.", "self_attn.")  # the self-attention module's name in diffusers, and in the original Wan
-# Video Sparse Attention and Sparse-Linear Attention. Each lists every combination of the prefixes and spellings under
-# which checkpoints store its layer, such as `self_attn.to_gate_compress`.
+# Every combination of a prefix and a spelling under which checkpoints store the added layer, such as
+# `self_attn.to_gate_compress`.
 _VSA_NAMES = tuple(prefix + name for prefix in ("", *SELF_ATTENTION) for name in ("gate_compress", "to_gate_compress"))
 _SLA_NAMES = tuple(prefix + name for prefix in SELF_ATTENTION for name in ("proj_l", "attn_op.local_attn.proj_l"))
 VSA = SparseMethod("VSA", "to_gate_compress", _VSA_NAMES)

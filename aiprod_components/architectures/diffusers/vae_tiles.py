@@ -14,7 +14,8 @@ from aiprod_components.models.tile_choice import FRAME_BYTES, WORKSPACE_FACTOR, 
 from aiprod_components.models.tiling import blend_weights, tiles_along
 from aiprod_components.values import VideoShape
 
-# Videos within these limits are decoded whole, even where the VAE's own fixed tiles would be used (see `can_stay_untiled`).
+# Some settings use the VAE's own fixed tiles, instead of tiles that are chosen for the memory budget. Even then, a video
+# within these limits is decoded without tiles (see `can_stay_untiled`).
 MAX_UNTILED_FRAME_PIXELS = 480 * 832  # pixels per frame; applies to Wan's VAE only
 MAX_UNTILED_PIXELS = 81 * MAX_UNTILED_FRAME_PIXELS  # pixels in all frames
 ENCODER_FRACTION = 0.6  # an encoder's memory as a fraction of the decoder's: it is narrower, and does not upsample
@@ -24,15 +25,17 @@ Window = tuple[slice, slice]  # a tile's rows and columns, in latents
 
 @dataclass(frozen=True)
 class VAEKind:
-    """What tiling needs to know about one kind of VAE. Its smallest tiles are about the size of diffusers' own."""
+    """Describes the memory and the tiles of one kind of VAE."""
 
     footprint: Footprint  # how the decoder's memory grows with the size of a tile
-    small: int = 256  # side of the smallest tile, in pixels
+    small: int = 256  # side of the smallest tile in pixels, which is about the size of diffusers' own tiles
     overlap: int = 64  # overlap of neighbouring tiles, in pixels
 
 
+# In `Footprint(first, later)`, the numbers are the decoder's activation values per pixel: for the first latent frame,
+# and for each further latent frame.
 IMAGE_VAE = VAEKind(Footprint(770), small=1024, overlap=256)  # the VAEs of image models
-# The known VAEs, by class name and spatial compression ratio. See `Footprint` for the numbers that describe their memory.
+# The known VAEs, by class name and spatial compression ratio.
 VAES = {
     (WAN_VAE, 8): VAEKind(Footprint(2900, 1250, at_once=2)),
     (WAN_VAE, 16): VAEKind(Footprint(2150, 1250, at_once=2)),

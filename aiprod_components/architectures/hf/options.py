@@ -26,12 +26,13 @@ from aiprod_components.kernels.attention_backends import Backend as Backend
 if TYPE_CHECKING:
     import torch
 
+# Maps each value of the option `precision` to the dtype in which the networks compute.
 PRECISIONS = {
     "bfloat16": "bfloat16",
     "float32": "float32",
     FLOAT8: "bfloat16",
     FLOAT8_PRODUCTS: "bfloat16",
-}  # the compute dtype of each precision
+}
 
 PRECISION_HELP = (
     "bfloat16, float32; float8 stores the transformer's and the text encoder's weights in FP8, which halves their memory; "
@@ -45,7 +46,7 @@ REFERENCE_HELP = "Compute with diffusers' plain networks, to get its frames bit 
 
 @dataclass(frozen=True)
 class ComputeOptions(Options):
-    """How the networks are computed. Raises ConfigError for invalid values, and for combinations that work on no device."""
+    """Options for how the networks compute. Raises ConfigError for invalid values, and for combinations that work on no device."""
 
     hub_options: ClassVar[tuple[str, ...]] = REPLACEABLE_PARTS  # the options whose values may name a file on the hub
     choices: ClassVar[dict[str, tuple[str, ...]]] = {
@@ -58,15 +59,18 @@ class ComputeOptions(Options):
     precision: Annotated[str, Field(description=PRECISION_HELP)] = "bfloat16"
     offload: Annotated[str, Field(description=OFFLOAD_HELP)] = "none"
     tiling: Annotated[
-        str, Field(description="Whether the VAE works tile by tile: always, never, or auto where memory or ranks ask for it.")
+        str,
+        Field(description="Whether the VAE works tile by tile: always, never, or auto (to fit in memory, or to use several GPUs)."),
     ] = AUTO
-    compile: Annotated[bool, Field(description="Compile the transformer's blocks: minutes at the first request of every kind.")] = False
+    compile: Annotated[
+        bool, Field(description="Compile the transformer's blocks. The first request of each kind then takes minutes longer.")
+    ] = False
     attention: Annotated[str, Field(description=ATTENTION_DESCRIPTION)] = AUTO
     cache: CacheThreshold = 0.0
     transformer: Annotated[str | None, Field(description=f"{FILE_HELP} GGUF too.")] = None
-    transformer_2: Annotated[str | None, Field(description="The same for the low-noise transformer of Wan 2.2.")] = None
+    transformer_2: Annotated[str | None, Field(description="Like `transformer`, for the low-noise transformer of Wan 2.2.")] = None
     text_encoder: Annotated[str | None, Field(description=FILE_HELP)] = None
-    vae: Annotated[str | None, Field(description="The same for the VAE.")] = None
+    vae: Annotated[str | None, Field(description="Like `text_encoder`: a single file for the weights of the VAE.")] = None
     reference: Annotated[bool, Field(description=REFERENCE_HELP)] = field(default=False, kw_only=True)
     cuda_graphs: CudaGraphs = field(default=False, kw_only=True)
 

@@ -1,4 +1,8 @@
-"""Encode images, reference videos and the last frames of clips as LTX-2's latents."""
+"""Encode images, reference videos and the last frames of clips as LTX-2's latents.
+
+LTX-2 was trained on images with the artifacts of video compression. So an input image is first "compressed": it is
+encoded with a video codec, and decoded again.
+"""
 
 from dataclasses import dataclass
 from fractions import Fraction
@@ -30,7 +34,7 @@ from aiprod_components.tensors import Latents
 
 @dataclass(frozen=True)
 class PreparedImage:
-    """An image that is resized for its call, and has been through video compression, like LTX-2's training images."""
+    """An image that has been compressed, and resized to the size that its call asks for."""
 
     pixels: UInt8[Tensor, "1 H W 3"]
 
@@ -39,7 +43,8 @@ class PreparedImage:
 class WholeImage:
     """A compressed image that still has to be resized to `height` x `width`, without antialiasing.
 
-    Resizing is quick. It is left to the compute thread, because PyTorch's rounding depends on the number of threads.
+    Resizing is quick, so it is left to `run`. PyTorch's rounding depends on the number of threads, so the resizing must
+    happen in the stage's compute thread, and not in a thread that runs `prepare`.
     """
 
     levels: Float[Tensor, "h w 3"]  # pixel values from 0 to 255
@@ -47,7 +52,7 @@ class WholeImage:
     width: int
 
 
-# What `prepare` returns. `EncodeTail` reads no file, so it is returned unchanged.
+# What `prepare` returns. `EncodeTail`, the call that encodes a clip's last frames, reads no file and is returned unchanged.
 _Prepared = PreparedImage | WholeImage | PreparedFrames | EncodeTail
 _Call = EncodeImage | FramesCall | _Prepared
 
@@ -58,12 +63,15 @@ class LTX2VAEEncoder:
     def __init__(self, family: LTX2Family, *, device: torch.device) -> None:
         from diffusers.pipelines.ltx2.utils import apply_image_conditioning_crf
 
-        self._apply_crf = apply_image_conditioning_crf  # imported here, and not by several threads at once
+        # This function compresses an image. It is imported now, because `prepare` may run in several threads at once.
+        self._apply_crf = apply_image_conditioning_crf
         self._vae: Any = load_vae(family, "vae_encoder", device=device)
         self._normalization = Normalization.of_video(family, device=device)
         self._family = family
         self._device = device
         self._tiling = family.options.tiling
+        # The memory budget decides the size of the tiles. The family's option `reference` asks for the same output as
+        # diffusers. Then there is no budget, and the tiles have a fixed size.
         self._budget = None if family.options.reference else memory_budget_of(family, device)
         self._images = ImageCache()
 

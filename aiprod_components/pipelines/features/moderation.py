@@ -1,7 +1,7 @@
 """Add moderation to a plan: a check of the request before all steps, and a check after each step whose frames a client sees.
 
-The other steps keep their calls, and so their identities. The result cache still serves them, while the checks run
-every time.
+The plan's original steps keep their calls, so their identities do not change, and their cached results can still be
+used. The checks themselves run every time.
 """
 
 from dataclasses import replace
@@ -17,21 +17,24 @@ VIDEO_CHECK = "check_video"
 
 
 def with_moderation_checks(plan: Plan, request: VideoRequest, *, of_text: bool, of_images: bool) -> Plan:
-    """Return the plan with checks of the prompts (`of_text`), and of the uploads and generated frames (`of_images`).
+    """Return the plan with checks added.
 
+    With `of_text`, the prompts are checked. With `of_images`, the uploads and the generated frames are checked.
     A negative prompt is not checked, since it names what should not be shown.
     """
-    prompts = tuple(dict.fromkeys(request.prompts)) if of_text else ()
-    found = (part for step in plan.steps for part in parts_of(step.call) if isinstance(part, InputImage | Footage))
-    uploads = tuple(dict.fromkeys(found)) if of_images else ()
+    prompts = tuple(dict.fromkeys(request.prompts)) if of_text else ()  # without duplicates
+    all_uploads = (part for step in plan.steps for part in parts_of(step.call) if isinstance(part, InputImage | Footage))
+    uploads = tuple(dict.fromkeys(all_uploads)) if of_images else ()
     steps: list[Step] = []
     for step in plan.steps:
         steps.append(step)
-        # Clients see the final video and the parts of a stream, which are the steps with `is_aside`.
+        # Clients see the final video and the parts of a stream. `is_aside` marks a step that must run although the final
+        # video does not need its result. In the original plan, those are the stream's parts. The checks are such steps too.
+        # `has_images` is false if the request makes only audio.
         if of_images and request.has_images and (step.is_aside or step.name == plan.output):
             check_name = f"check_{step.name}" if step.is_aside else VIDEO_CHECK
             steps.append(Step(check_name, CheckFrames(Ref(step.name)), is_aside=True))
     if prompts or uploads:
-        first = Step(REQUEST_CHECK, CheckRequest(prompts, uploads, request.video.seconds), is_aside=True)
-        steps = [first, *(replace(step, after=(REQUEST_CHECK,)) for step in steps)]
+        request_check = Step(REQUEST_CHECK, CheckRequest(prompts, uploads, request.video.seconds), is_aside=True)
+        steps = [request_check, *(replace(step, after=(REQUEST_CHECK,)) for step in steps)]
     return replace(plan, steps=tuple(steps))

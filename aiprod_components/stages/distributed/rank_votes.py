@@ -1,8 +1,11 @@
 """Let all ranks abandon a call together when one of them fails, so that none hangs in a collective operation.
 
-A vote (`vote_ready`) is an all-reduce of each rank's status on the CPU. A rank that runs out of device memory or refuses the call
-says so at the next vote, and all ranks then raise an error. Ranks vote before each exchange of tensors, or only once for a
-whole forward pass whose exchanges they can predict (`promised_exchanges.py`).
+Before ranks exchange tensors, they vote (`vote_ready`). A vote is an all-reduce of each rank's status, on the CPU.
+A rank may have run out of device memory, or may refuse the call, for example because it cannot load a LoRA. That rank
+says so at the next vote, and all ranks then raise an error.
+
+If the ranks can predict the exchanges of a forward pass, they vote only once for all of them. Each rank thereby
+"promises" to take part in these exchanges, even if it fails meanwhile (see `promised_exchanges.py`).
 """
 
 from collections.abc import Callable
@@ -19,7 +22,7 @@ from aiprod_components.stages.distributed.subgroups import Subgroup, computing_s
 
 T = TypeVar("T")
 
-HEALTHY, REFUSES, OUT_OF_MEMORY = range(3)  # a rank's vote: healthy, refuses the call, or out of memory; the highest wins
+HEALTHY, REFUSES, OUT_OF_MEMORY = range(3)  # the statuses that a rank can vote; the result of a vote is the highest status
 
 
 class RankMemoryError(torch.OutOfMemoryError):
@@ -30,9 +33,10 @@ def vote_ready(group: dist.ProcessGroup | None = None) -> None:
     """Vote that this rank is ready for the next exchange, and wait for all others.
 
     Raises RankMemoryError or RankRefusalError if another rank has failed. No rank may allocate device memory between
-    this call and the exchange. The vote runs on the CPU, so it does not wait for the device.
+    this call and the exchange: if the allocation failed, the other ranks would hang in the exchange.
+    The vote runs on the CPU, so it does not wait for the device.
     """
-    _make_promised_exchanges()
+    _make_promised_exchanges()  # other ranks may be waiting in these exchanges, and could not vote
     if (worst := _vote(group, HEALTHY)) == OUT_OF_MEMORY:
         raise RankMemoryError("another rank ran out of device memory")
     if worst == REFUSES:
@@ -40,18 +44,19 @@ def vote_ready(group: dist.ProcessGroup | None = None) -> None:
 
 
 def all_to_all(group: dist.ProcessGroup, parts: Tensor, *, sent: list[int], received: list[int]) -> Tensor:
-    """Send `sent[i]` rows to rank i, and return the rows received. Raises as `vote_ready` does.
+    """Exchange rows of `parts`: send `sent[i]` rows to rank i, and receive `received[i]` rows from it. Return the rows received.
 
-    The rows may be garbage from a failed rank; that is only known after the next `vote_ready`.
+    Raises the same errors as `vote_ready`. A rank that has failed sends meaningless rows in the exchanges that it has
+    promised. The other ranks learn of that only at the next `vote_ready`.
     """
     exchange = Exchange(tuple(sent), tuple(received), tuple(parts.shape[1:]), parts.dtype)
     parts = parts.contiguous()
     out = parts.new_empty(sum(received), *exchange.row)
-    subgroup = computing_subgroup()
+    subgroup = computing_subgroup()  # the ranks that work on this call; promises are tracked only for their group
     if subgroup is None or subgroup.group is not group:
         vote_ready(group)
-    # An exchange that was promised needs no vote. Any other gets one, which also covers the exchanges predicted after
-    # it.
+    # `take` returns whether this exchange was promised, in which case it needs no vote. Otherwise the ranks vote, and
+    # with the same vote promise the exchanges that they predict for the rest of the pass.
     elif not subgroup.exchanges.take(exchange):
         remaining = subgroup.exchanges.predict_remaining(parts.device)
         vote_ready(group)

@@ -14,11 +14,15 @@ HEALTH_RPCS = health_pb2.DESCRIPTOR.services_by_name["Health"].methods
 POLL_SECONDS = 1.0  # interval at which a Watch call checks the readiness
 # A Watch call ends after this many polls, since an endless one would keep its replica from draining. Clients may call again.
 POLLS_PER_WATCH = 60
-MAX_WATCHES = 32  # concurrent Watch calls: they need no API key, and each occupies a request slot of the ingress
+MAX_WATCHES = 32  # max concurrent Watch calls; they need no API key, and could otherwise use up the ingress's capacity for requests
 
 
 class HealthService:
-    """Implements the health RPCs, for the service `name` and for the empty name, which means the whole server."""
+    """Implements the health RPCs, Check and Watch.
+
+    A client asks about the service `name`, or about the empty name, which means the whole server.
+    `health` is a function that returns the server's health, whose "status" is "ready" if the server is serving.
+    """
 
     def __init__(self, name: str, health: Callable[[], Awaitable[dict[str, Any]]]) -> None:
         self._name = name

@@ -1,7 +1,7 @@
 """Serve the playground, the web UI: its page at /, and its scripts and styles under /playground/.
 
-Its headers forbid code from other sites. It is served by the API's process, so it shares the API's address and needs no
-cross-origin rules. It has no more rights than any client.
+The page's headers forbid code from other sites. The API's process serves the page, so the page has the API's address
+and needs no cross-origin rules. The playground is an ordinary client of the API, without special rights.
 """
 
 from collections.abc import Sequence
@@ -17,8 +17,8 @@ STATIC = Path(__file__).parent / "static"
 def mount(app: FastAPI, *, video_origins: Sequence[str] = ()) -> None:
     """Add the playground to an application.
 
-    `video_origins`: other origins that videos are redirected to, such as a bucket's (`https://bucket.example`). The page may connect to no
-    others.
+    `video_origins` are the origins to which the API redirects video downloads, such as `https://bucket.example`.
+    The page may connect only to its own origin and to these.
     """
     # The page's Content-Security-Policy header, by directive.
     policy = {

@@ -1,7 +1,7 @@
-"""Generate videos of held-out scenes with the miniature's shipped weights, and measure their quality.
+"""Measure the quality of the miniature (the demo model), on videos that its shipped weights generate of held-out scenes.
 
-Training never sees the seeds of these scenes. The rule-based judge, which knows nothing of the networks, checks what each video
-shows.
+A scene is held out if training never uses its seed. The "judge" checks what each video shows. It follows fixed rules,
+and knows nothing of the networks.
 """
 
 import io
@@ -40,7 +40,8 @@ from aiprod_components.values import InputImage, Video
 
 NUM_FRAMES = 33
 SIZE = 128  # height and width of the videos, in pixels
-# The kinds of clip on which the VAE's reconstruction is measured: (size in pixels, kinds of scene), by their name in the report.
+# The kinds of clip on which the VAE's reconstruction is measured. Each key is a label for the results.
+# Each value has the side in pixels, and the distribution of scenes.
 RECONSTRUCTION_CASES = {
     "128x128 plain": (128, SceneMix()),
     "64x64 plain": (64, SceneMix()),
@@ -56,8 +57,8 @@ class JudgedVideo:
 
     caption: Caption
     frames: UInt8[Tensor, "T H W 3"]
-    right: dict[str, bool]  # whether the video shows the attribute; all False if the video is refused
-    legible: dict[str, bool]  # the same, but ignoring the refusal
+    right: dict[str, bool]  # for each attribute, whether the video shows it correctly; all False if the judge refused the video
+    legible: dict[str, bool]  # like `right`, but a refused video's attributes are judged too
     refused: str | None  # why the judge refused the video as too blurred or distorted, or None
 
 
@@ -67,7 +68,7 @@ def held_out_scenes(count: int, *, mix: SceneMix = SceneMix()) -> list[Scene]:
 
 
 def held_out_caption(scene: Scene, index: int, *, language: str = "en") -> Caption:
-    """State all attributes of the scene, in a phrasing that training never used."""
+    """Return a caption that states all attributes of the scene, in a phrasing that training never used. `index` seeds the wording."""
     return write_caption(scene, language=language, rng=random.Random(FIRST_HELD_OUT_SEED + index), phrasings="held_out")
 
 
@@ -79,6 +80,7 @@ class Examiner:
         self.stages: StageTable = LocalStages(family, device=torch.device("cpu"))
 
     def make(self, record: dict[str, Any], *, watch: Callable[[Step], Progress] = lambda step: NoProgress()) -> Video:
+        """Generate a video. `record` has the request's fields. `watch` returns the progress object for each step of the plan."""
         return run_plan(parse_request(record, family=self.family).plan(self.family), stages=self.stages, watch=watch)
 
     def frames(self, record: dict[str, Any]) -> UInt8[Tensor, "T H W 3"]:

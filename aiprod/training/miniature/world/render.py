@@ -1,5 +1,6 @@
-"""Render scenes to clips with exact ground truth: masks, flow, depth and positions.
+"""Render the synthetic scenes on which the miniature (the demo model) is trained.
 
+Each clip comes with exact ground truth: masks, optical flow, depth and positions.
 Shapes and background patterns are defined by signed distance functions, which are negative inside.
 """
 
@@ -19,18 +20,25 @@ from aiprod_components.miniature.palette import lighter
 
 # --- shapes
 def _polygon(sides: int, rotation: float, x: Tensor, y: Tensor) -> Tensor:
-    """Return the signed distance to a regular polygon of circumradius 1; `rotation` rotates its edge normals."""
-    sector = 2 * math.pi / sides
+    """Return the signed distance to a regular polygon whose corners are at radius 1.
+
+    `rotation` is the angle, in radians, from the x axis to the normal of one edge.
+    """
+    sector = 2 * math.pi / sides  # the angle that one edge spans
+    # The angle between the point and the nearest edge's normal.
     angle = torch.remainder(torch.atan2(y, x) - rotation + sector / 2, sector) - sector / 2
+    # Project the point onto that normal, and subtract the edge's distance from the centre.
     return torch.hypot(x, y) * torch.cos(angle) - math.cos(sector / 2)
 
 
 def _star(x: Tensor, y: Tensor) -> Tensor:
     """Return the signed distance to a five-pointed star of radius 1.
 
-    By symmetry, the position is folded onto one edge, which runs from a tip at (1, 0) to a notch at radius 0.45.
+    By symmetry, one edge is enough: the edge from a tip at (1, 0) to the next notch, which is at radius 0.45.
+    The point is rotated and mirrored so that it lies beside that edge, at (px, py).
     """
     sector = 2 * math.pi / 5
+    # The angle between the point and the nearest tip.
     angle = torch.remainder(torch.atan2(y, x) + math.pi / 2 + sector / 2, sector) - sector / 2
     r = torch.hypot(x, y)
     px = r * torch.cos(angle)
@@ -39,6 +47,7 @@ def _star(x: Tensor, y: Tensor) -> Tensor:
     notch_y = 0.45 * math.sin(sector / 2)
     edge_x = notch_x - 1.0
     edge_y = notch_y
+    # The distance to the edge's line is the cross product of the edge and the point's offset from the tip, over the edge's length.
     return ((px - 1.0) * -edge_y + py * edge_x) / -math.hypot(edge_x, edge_y)
 
 
@@ -56,7 +65,7 @@ SHAPE_DISTANCES: dict[str, Callable[[Tensor, Tensor], Tensor]] = {
     "square": partial(_polygon, 4, 0.0),
     "triangle": partial(_polygon, 3, math.pi / 2),
     "star": _star,
-    "ring": lambda x, y: (torch.hypot(x, y) - 0.72).abs() - 0.24,
+    "ring": lambda x, y: (torch.hypot(x, y) - 0.72).abs() - 0.24,  # within 0.24 of a circle of radius 0.72
     "cross": _cross,
 }
 PATTERN_PERIOD = 0.25  # distance at which a background pattern repeats, in frame heights
