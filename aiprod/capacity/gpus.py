@@ -1,4 +1,7 @@
-"""List the known GPUs with their memory and speed, and look one up by name, by memory size or from an `aiprod doctor --gpu` report."""
+"""List the known GPUs with their memory and speed, and look one up by name or by memory size.
+
+A GPU can also be read from a report: the file with the speeds that `aiprod doctor --gpu` has measured.
+"""
 
 import re
 from collections.abc import Iterable, Sequence
@@ -17,22 +20,23 @@ class GPUKind:
 
     name: str
     memory_gb: float  # what CUDA can use, in 10⁹ bytes
-    # Peak dense TFLOP/s are given for each precision. A precision without a value counts as float32.
-    tflops: float | None = None  # for BF16 and FP16
-    bandwidth: float | None = None  # of its memory, in GB/s
+    # The speeds from the data sheet. TFLOP/s are the peak for dense matrices. Where a precision has no value, the
+    # speed of float32 is used.
+    tflops: float | None = None  # TFLOP/s in BF16 and FP16
+    bandwidth: float | None = None  # memory bandwidth in GB/s
     tf32: float | None = None  # TFLOP/s
     float32: float | None = None  # TFLOP/s
     float8: float | None = None  # TFLOP/s
-    price: float = 0.0  # an example in dollars an hour, for pools that name no price
+    price: float = 0.0  # an example price in dollars an hour, used if the user gives no price
     has_bfloat16: bool = True
     generation: Generation | None = None  # its architecture, such as Hopper
-    # The fraction of the peak that large matmuls reach at the power limit; above 1 if the GPU exceeds its rated
-    # clock.
+    # The fraction of the peak TFLOP/s that large matmuls reach at the GPU's power limit. It is above 1 for a GPU that
+    # runs faster than its rated clock.
     sustained: float = 1.0
     nvlink: float | None = None  # the GB/s that it can send to the other GPUs of its machine; None without NVLink
     measured: MeasuredGPU | None = field(default=None, hash=False)  # measured speeds, which replace those of the data sheet
     report: str | None = None  # path of the file that `measured` comes from
-    sold_as: float | None = None  # the advertised size, which counts GiB and includes reserved memory
+    sold_as: float | None = None  # the advertised memory size, such as 80 for an H100; it counts GiB, and includes reserved memory
 
     @property
     def nominal_gb(self) -> float:
@@ -43,13 +47,13 @@ class GPUKind:
     def timing_key(self) -> str:
         """The key under which timings for this GPU are stored.
 
-        A measured GPU uses the path of its report. Any other uses the name of a known GPU: one with the same speed
-        if there is any, and among the candidates the one with the nearest memory.
+        For a measured GPU, the key is the path of its report. Otherwise it is the name of the most similar GPU in
+        `GPUS`: the one with the nearest memory size, among those with the same speeds, or else among all.
         """
         if self.measured is not None:
             return self.report or self.name
-        same = [each for each in GPUS if (each.tflops, each.bandwidth) == (self.tflops, self.bandwidth)]
-        return min(same or GPUS, key=lambda each: abs(each.memory_gb - self.memory_gb)).name
+        same_speed = [each for each in GPUS if (each.tflops, each.bandwidth) == (self.tflops, self.bandwidth)]
+        return min(same_speed or GPUS, key=lambda each: abs(each.memory_gb - self.memory_gb)).name
 
     def fits(self, peak: float, *, processes: int = 1) -> bool:
         """Return whether this many processes fit on the GPU, if together they need `peak` bytes."""
