@@ -1,8 +1,10 @@
-"""Define how the two clients do I/O: `AsyncBackend` awaits, and `BlockingBackend` blocks.
+"""Define how the async client and the blocking client do I/O: through `AsyncBackend` and `BlockingBackend`.
 
-Each API call is written once, as a coroutine that awaits only its backend. With a BlockingBackend that coroutine never suspends, so `run`
-can finish it in the caller's thread, without an event loop. This is better than an event loop in a background thread: Ctrl-C
-interrupts the call itself, and the client also works inside a running event loop and after a fork.
+Each API call is written once for both clients, as a coroutine that awaits only its backend. With a BlockingBackend that
+coroutine never suspends. So the function `run` below can finish it in the caller's thread, without an event loop.
+
+This is better than an event loop in a background thread: Ctrl-C interrupts the call itself, and the client also works
+inside a running event loop and after a fork.
 """
 
 import inspect
@@ -37,7 +39,7 @@ class AsyncBackend:
         return await self._http.send(self._http.build_request(**request), stream=True, follow_redirects=follow_redirects)
 
     def time_limit(self, response: httpx2.Response, seconds: float) -> AbstractContextManager[Any]:
-        """Abort reading the response's body inside the block after `seconds`."""
+        """Limit the `with` block, which reads the response's body, to `seconds`. Only `BlockingBackend` needs `response` for this."""
         return anyio.fail_after(seconds)
 
     async def sleep(self, seconds: float) -> None:
@@ -54,7 +56,7 @@ class AsyncBackend:
             await result
 
     def shield(self, seconds: float) -> AbstractContextManager[Any]:
-        """Let the block finish within `seconds` even if its task is being cancelled."""
+        """Give the `with` block up to `seconds` to finish, even if its task is being cancelled."""
         return anyio.move_on_after(seconds, shield=True)
 
     async def close(self) -> None:

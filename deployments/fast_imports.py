@@ -7,7 +7,11 @@ from contextlib import contextmanager
 
 @contextmanager
 def without_gc() -> Iterator[None]:
-    """Pause garbage collection during the block's imports. Then freeze all existing objects, so that no later collection scans them."""
+    """Pause garbage collection during the imports inside the `with` block.
+
+    Imports create many objects that live as long as the process, so scanning them for garbage is wasted time.
+    At the end, `gc.freeze` exempts all existing objects from later collections too.
+    """
     gc.disable()
     try:
         yield

@@ -1,4 +1,4 @@
-"""Define `Family`, the description of a served model: its latent grid, limits, sampling defaults and LoRAs.
+"""Define `Family`, the description of a served model: how it maps pixels to latents, its limits, sampling defaults and LoRAs.
 
 Each architecture has a subclass that knows its weights. Planning needs only this description, so torch is not imported
 until a stage loads its first network.
@@ -63,6 +63,7 @@ HELPER_MODEL_STAGES = {
     "reward": "reward",
 }
 # A placeholder for the noise schedule's shift, for models that use their own scheduler instead of AIPROD's.
+# A `TokenShift` is a line through two points (token count, shift). These two points give 1 for every token count.
 PLACEHOLDER_SHIFT = TokenShift(few_tokens=1, few_shift=1.0, many_tokens=2, many_shift=1.0)
 
 
@@ -77,7 +78,7 @@ class SamplingDefaults:
     distilled_sigmas: tuple[float, ...] = ()  # the noise levels of stage 1 in the pipeline `distilled`
     audio_guidance: Guidance = Guidance()
     scheduler: str = "shifted_flow"
-    draft_shift: float | None = None  # shift for drafts that are refined afterwards (None: `shift`)
+    draft_shift: float | None = None  # a fixed shift that replaces `shift` in stage 1, if stage 2 refines the result
     negative_prompt: str = ""
 
 

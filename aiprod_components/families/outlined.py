@@ -1,6 +1,7 @@
-"""Give a family on the meta device LoRAs that have shapes but no data.
+"""Load LoRAs as placeholders, whose tensors have shapes but no data.
 
-`aiprod fit` runs such an "outline" of a model to estimate its memory without its weights.
+`aiprod fit` estimates a model's memory without its weights, by running it on PyTorch's meta device. Such a model is called
+an "outline", and it needs LoRAs without data too.
 """
 
 from dataclasses import replace
@@ -18,7 +19,7 @@ class OutlinedLoras(Family):
     """A family that builds LoRAs from their files' headers, so that no tensor is downloaded or read."""
 
     def lora(self, name: str) -> LoraFile:
-        # Without its `origin` on the Hub, the file's tensors are never downloaded.
+        # `origin` says where on the Hub the file comes from. Removing it keeps the file's tensors from being downloaded.
         return replace(super().lora(name), origin=None)
 
     def load_lora(self, file: Path) -> "Lora":

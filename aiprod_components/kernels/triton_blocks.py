@@ -1,5 +1,6 @@
-"""Implement the fused operations of `blocks.py` in Triton. One program computes one token, in FP32.
+"""Implement the fused operations of a transformer block in Triton. `blocks.py` defines them in plain PyTorch.
 
+Each instance of a kernel (a Triton "program") computes one token, in FP32.
 Only a model's widths are compile-time constants, so a new video size needs no recompilation.
 """
 # Triton infers the types of a kernel's parameters, and by its convention compile-time constants are in capitals.
@@ -22,21 +23,24 @@ LAYER_EPSILON = 1e-5  # the default of `F.layer_norm`
 RMS_EPSILON = torch.finfo(torch.float32).eps
 
 
+# `x` is the block's input, and `h` is its hidden state before the last layer, whose output is `update`. `h` contains `x`
+# once already, and `weight` says how much more of `x` to add.
 # `gate` has one row for each group of `gate_tokens` consecutive tokens; its rows are `gate_step` values apart.
-# `BLOCK` is the token width `WIDTH`, rounded up to a power of 2. `inside` masks the excess, and `at` has the offsets.
+# `WIDTH` is the number of channels of a token, and `BLOCK` is `WIDTH` rounded up to a power of 2.
 @triton.jit(do_not_specialize=["gate_tokens"])
-def _ended(x, h, update, out, gate, gate_step, gate_tokens, weight, WIDTH: tl.constexpr, BLOCK: tl.constexpr):
-    """Compute the end of a block: `h + gate * update + weight * x`."""
+def _block_output(x, h, update, out, gate, gate_step, gate_tokens, weight, WIDTH: tl.constexpr, BLOCK: tl.constexpr):
+    """Compute the output of a transformer block: `h + gate * update + weight * x`."""
     token = tl.program_id(0).to(tl.int64)
     channels = tl.arange(0, BLOCK)
-    inside = channels < WIDTH
-    at = token * WIDTH + channels
+    inside = channels < WIDTH  # masks the excess channels of BLOCK
+    at = token * WIDTH + channels  # the offsets of this token's values
     added = load_float32(update + at, inside) * load_float32(gate + token // gate_tokens * gate_step + channels, inside)
     tl.store(out + at, load_float32(h + at, inside) + added + weight * load_float32(x + at, inside), mask=inside)
 
 
-# A token has `PARTS` tensors (2 for queries and keys together, else 1) of `HEADS` heads, and tokens are `token_step`
-# values apart. `HALF` is half a head's width. A `*_BLOCK` is a size rounded up to a power of 2.
+# `x` holds either one tensor, or queries and keys together; `PARTS` is then 1 or 2. Each part has `HEADS` heads.
+# Tokens are `token_step` values apart in `x`. `HALF` is half a head's width: RoPE pairs channel i with channel i + HALF.
+# `HEADS_BLOCK` is `PARTS * HEADS` and `HALF_BLOCK` is `HALF`, each rounded up to a power of 2.
 @triton.jit
 def _normed_heads(
     x,
@@ -95,7 +99,7 @@ def ended(x: Tensor, h: Tensor, gate: Tensor, update: Tensor, skip: float) -> Te
     batch, tokens, width = x.shape
     out = x.new_empty(x.shape)
     tensors = x.contiguous(), h.contiguous(), update.contiguous(), out
-    kernel: Any = _ended
+    kernel: Any = _block_output
     kernel[(batch * tokens,)](*tensors, *group_arguments(gate, x), skip - 1.0, width, triton.next_power_of_2(width))
     return out
 

@@ -1,8 +1,9 @@
 """Coordinate the autoscaling policies of all Serve applications, so that they can divide a fixed number of GPUs.
 
-Serve gives each application its own policy object, and calls them one after the other in its controller. So that
-they can see each other, each policy writes the state of its deployments (a `Post` for each) into one shared object,
-the `Board`.
+Serve gives each application its own policy object, and calls the policies one after the other in its controller.
+The policies must see each other's deployments. So they share one object, the `Board`, on which each policy puts a
+`Post` with the state of each of its deployments.
+
 A restarted controller has an empty board, and begins with Serve's current replica targets.
 Deployments are named APPLICATION.DEPLOYMENT.
 """
@@ -21,9 +22,12 @@ from deployments.telemetry.logs import logger
 log = logger(__name__)
 
 GONE_SECONDS = 30.0  # a deployment without a post for this long counts as deleted
-OVERDUE_STARTS = 10  # if a needed deployment has no replica after this many times `start_seconds`, some GPUs count as lost
+# A needed deployment is overdue if it has had no replica for this many times the config's `start_seconds`. Its GPU may
+# have been lost with a node, so the other deployments then free a GPU for it.
+OVERDUE_STARTS = 10
 MAX_STARTUP_WAIT_SECONDS = 600.0  # max time that a new cluster's other applications wait for a deployment's first replicas
-BACKOFF_FACTOR = 8  # multiplies OVERDUE_STARTS each time a deployment fails to start on a GPU that was freed for it
+# A deployment that does not start on the freed GPU either is probably broken. So each further wait is this many times longer.
+BACKOFF_FACTOR = 8
 
 
 @dataclass(frozen=True)
@@ -37,7 +41,8 @@ class Post:
     max_replicas: int
     useful: int  # the number of replicas that the pending jobs can keep busy
     is_needed: bool  # some job or call needs the deployment
-    work: Mapping[float, float] | None  # seconds of pending work, by the seconds until it is due; None: unknown
+    # The pending work by deadline: {60: 5} means that 5 seconds of work are due in 60 seconds. None means unknown.
+    work: Mapping[float, float] | None
     first: int = 1  # the number of replicas that the deployment starts with
 
 

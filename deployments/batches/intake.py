@@ -1,4 +1,4 @@
-"""Create a job for each of a batch's next lines.
+"""Turn the lines of a batch into jobs, a few at a time. A batch is a file of requests, one on each line.
 
 If a line's job cannot be created, the kind of error decides what happens:
 
@@ -51,7 +51,7 @@ log = logger(__name__)
 
 @dataclass
 class _Backoff:
-    """Holds a batch's backoff in this dispatcher, and the cost of the batch's next line."""
+    """Says how long this dispatcher leaves a batch alone after a transient error, and what the batch's next line costs."""
 
     version: int  # the version of the batch's database row; this object is out of date once that changes
     until: float = 0.0  # when to try again, on the monotonic clock
@@ -62,7 +62,8 @@ class _Backoff:
 class LineSubmitter:
     """Creates the jobs for a batch's lines, each in its own transaction.
 
-    The methods that handle one line return the updated batch, or None if another dispatcher has changed the batch first.
+    Several dispatchers may work on one batch. The methods that handle one line return the updated batch, or None if another
+    dispatcher has changed the batch first.
     """
 
     def __init__(self, args: ApiArgs, loaded: LoadedFamilies, storage: Storage) -> None:
@@ -83,12 +84,12 @@ class LineSubmitter:
 
     def keep_only(self, batch_ids: Collection[str]) -> None:
         """Forget the backoff of every batch that is not in `batch_ids`."""
-        self._backoffs = {key: wait for key, wait in self._backoffs.items() if key in batch_ids}
+        self._backoffs = {key: backoff for key, backoff in self._backoffs.items() if key in batch_ids}
 
     def is_due(self, live: LiveBatch) -> bool:
-        """Return whether a batch has a line to submit now."""
-        wait = self._backoffs.get(live.batch.id)
-        return live.has_due_lines and (wait is None or wait.until <= time.monotonic())
+        """Return whether an unfinished (`live`) batch has a line to submit now, and is not backing off."""
+        backoff = self._backoffs.get(live.batch.id)
+        return live.has_due_lines and (backoff is None or backoff.until <= time.monotonic())
 
     async def submit(self, batch: Batch, count: int) -> None:
         """Create the jobs for up to `count` lines. After a transient error, the batch backs off."""
@@ -107,9 +108,9 @@ class LineSubmitter:
         except Exception as error:
             if not is_transient(error):
                 raise
-            wait = self._backoff_of(batch)
-            wait.failures += 1
-            seconds = max(pauses.batch_pause(wait.failures), requested_pause(error))
+            backoff = self._backoff_of(batch)
+            backoff.failures += 1
+            seconds = max(pauses.batch_pause(backoff.failures), requested_pause(error))
             await self._pause(batch, error, seconds)
 
     def _check_capacity(self, tenant: str, cost: float | None) -> None:
@@ -120,10 +121,10 @@ class LineSubmitter:
                 self._storage.jobs.check_quota(tenant, cost)
 
     def _backoff_of(self, batch: Batch) -> _Backoff:
-        wait = self._backoffs.get(batch.id)
-        if wait is None or wait.version != batch.version:
-            wait = self._backoffs[batch.id] = _Backoff(batch.version)
-        return wait
+        backoff = self._backoffs.get(batch.id)
+        if backoff is None or backoff.version != batch.version:
+            backoff = self._backoffs[batch.id] = _Backoff(batch.version)
+        return backoff
 
     async def _pause(self, batch: Batch, error: Exception, seconds: float) -> None:
         """Leave a batch alone for a time, and store the reason for its client."""

@@ -14,15 +14,16 @@ from aiprod_components.plan import Plan, Step, split_stage_id
 class Task:
     """The compute that one step needs."""
 
-    step: str
+    step: str  # the step's name in the plan
     family: str
     stage: str
-    units: float  # tokens * network calls * the cost of a token relative to the denoiser's
+    units: float  # the amount of compute; one unit is one token's pass through the denoiser
     inputs: tuple[int, ...]  # indexes into `Graph.tasks` of the steps whose results this step takes
     input_bytes: int  # total size of those results
 
     @property
     def deployment(self) -> str:
+        """The full name of the stage that runs the step."""
         return f"{self.family}.{self.stage}"
 
 
@@ -42,9 +43,10 @@ def graph_of(plan: Plan) -> Graph:
 
     def task(step: Step, units: float) -> Task:
         inputs = tuple(indices[name] for name in step.inputs)
-        size = sum(works[index].output_bytes for index in inputs)
-        return Task(step.name, *split_stage_id(step.stage_id, family=plan.family), units, inputs, size)
+        input_bytes = sum(works[index].output_bytes for index in inputs)
+        return Task(step.name, *split_stage_id(step.stage_id, family=plan.family), units, inputs, input_bytes)
 
+    # `token_cost` is what a token costs in the step's network, relative to the denoiser.
     units = [step.call.token_cost * work.network_calls * work.tokens for step, work in zip(plan.steps, works, strict=True)]
     return Graph(plan.family, plan.pipeline, tuple(task(step, amount) for step, amount in zip(plan.steps, units, strict=True)))
 

@@ -1,6 +1,8 @@
 """Start a Ray cluster on this machine, and run the applications of a serve_config.yaml on it until interrupted.
 
-python -P -m deployments.local.cluster serve_config.yaml [--dashboard]
+`aiprod serve` runs this module as a child process (-P keeps the current folder off the import path):
+
+    python -P -m deployments.local.cluster serve_config.yaml [--dashboard]
 """
 
 import logging
@@ -34,18 +36,21 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-# Two files in the config's folder. To ask why the start is stuck, the parent process creates QUESTION_FILE. This process
+# Two files in the config's folder. To ask why the start is stuck, `aiprod serve` creates QUESTION_FILE. This process
 # then writes the answer into REASON_FILE.
 QUESTION_FILE = "question"
 REASON_FILE = "reason"
 LOGS = "logs"  # also in the config's folder: a symlink to Ray's logs, once Ray runs
-# Advice for error messages: the config needs more resources than the machine has; the start is stuck for no known cause.
+# Advice for when the config needs more resources than the machine has.
 DOES_NOT_FIT_HINT = "name a config that fits this machine, or have one made with: aiprod serve --model NAME --weights FOLDER"
+# Advice for when the start is stuck for no known cause.
 BUSY_HINT = "if the machine is busy or short of memory, stop other programs and start again"
 # Where Prometheus looks for the addresses of Ray's metrics. Ray's own file is in a private folder, so it is copied here.
 PROMETHEUS_TARGETS_FILE = Path("/tmp/ray/prom_metrics_service_discovery.json")
-TARGETS_COPY_SECONDS = 5.0  # interval of that copying, the same at which Ray writes its file
-START_ATTEMPTS = 3  # attempts to start Ray: a raylet gives up when its agents take more than 15 s to start, as on a busy machine
+TARGETS_COPY_SECONDS = 5.0  # the file is copied this often, which is as often as Ray rewrites it
+# How many times to try to start Ray. On a busy machine, Ray's node process (the raylet) may give up, because its helper
+# processes take more than 15 s to start.
+START_ATTEMPTS = 3
 
 
 def start_ray(folder: Path | None = None, *, dashboard: bool = False, **options: Any) -> Path:
@@ -65,8 +70,10 @@ def start_ray(folder: Path | None = None, *, dashboard: bool = False, **options:
     options |= {"include_dashboard": True} if dashboard else without_dashboard()
     with _inherited(environment):
         context = _init_ray(options)
-    if not dashboard:  # store an empty dashboard address, so that Ray Train does not wait for one
-        ray_internals.kv_put.load()(ray_internals.dashboard_key, "", namespace=ray_internals.dashboard_key)
+    if not dashboard:
+        # Store an empty dashboard address in the head's key-value store, so that Ray Train does not wait for an address.
+        kv_put = ray_internals.kv_put.load()
+        kv_put(ray_internals.dashboard_key, "", namespace=ray_internals.dashboard_key)
     return Path(context.address_info["session_dir"]) / "logs"
 
 

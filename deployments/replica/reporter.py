@@ -1,9 +1,11 @@
-"""Report a step's progress to the job's dispatcher, without waiting. The dispatcher's response can cancel the step.
+"""Send reports from a replica to a job's dispatcher: that a step has begun, how far it is, and that it has ended.
 
-A report costs as much as a call to a stage, so a short step sends none. Its final report travels with its result to
-the next stage instead. Such unsent reports are sent once they cover MIN_REPORTED_SECONDS of work, or when a later step
-reports.
-The dispatcher does not need a report to see that a call has ended.
+The step does not wait for a report to be delivered. The dispatcher's response can cancel the step.
+
+Sending a report costs as much as a call to a stage, so a short step sends none. The report of its end is attached to its
+result instead, and so reaches the next stage's replica. That replica sends the attached reports with its own next report,
+or once they add up to MIN_REPORTED_SECONDS of work. This delay is harmless, because the dispatcher does not need a report
+to see that a call has ended.
 """
 
 import asyncio
@@ -33,10 +35,12 @@ MIN_REPORTED_SECONDS = 0.5  # a step that takes less than this sends no report o
 
 
 class JobReporter:
-    """Reports one step of one job. The stage updates `progress`, and reports are sent from the event loop that
-    created this object.
+    """Sends the reports of one step of one job. Create it in the event loop that is to send them.
 
-    `write(store_url, key, make_content)` stores a preview in the background. `count_step` is called after each sampler step.
+    The stage is given `progress`, and updates it as it works.
+    `job` has what a replica knows about the job, such as its id and whether a client watches it.
+    `write(store_url, key, make_content)` stores a preview in the artifact store, in the background.
+    `count_step` is called after each sampler step.
     """
 
     def __init__(
@@ -62,7 +66,7 @@ class JobReporter:
         self._previews = 0  # the number of previews so far
         self._is_quiet = True  # the step has neither reported nor ended yet
         self._preview: Future[None] | None = None  # the pending write of the latest preview
-        self._unsent: list[Report] = []
+        self._unsent: list[Report] = []  # the reports of earlier, short steps, which came attached to their results
         self._sending: set[asyncio.Task[None]] = set()
         self._timer: asyncio.TimerHandle | None = None  # sends the report that the step has begun
 

@@ -1,5 +1,7 @@
 """Limit how many calls of batch jobs are sent to a stage, so that its replicas have free slots for interactive calls.
 
+A batch job belongs to a batch of requests that a client has submitted together. This has nothing to do with GPU batching.
+
 A replica prioritizes only the calls that it has accepted. Further calls wait in Serve's router, first come, first served.
 So batch calls wait here instead, ordered by the scheduling policy. A `stage_id` is a stage's full name, FAMILY.STAGE.
 """
@@ -18,7 +20,7 @@ class BatchGates:
     """Holds one gate (a fair semaphore) for each stage.
 
     `size_of(stage_id)` returns how many batch calls the stage may have at once.
-    `host_of(stage_id)` returns the application of the shared process that runs the stage, or None if the stage has its own.
+    `host_of(stage_id)` returns the name of the shared process that runs the stage, or None if the stage has its own replicas.
     The stages of one shared process have the same replicas, so they share one gate.
     """
 
@@ -29,7 +31,7 @@ class BatchGates:
     ) -> None:
         self._host_of = host_of
         self._size_of = size_of
-        self._gates = defaultdict[str, Gate](lambda: Gate(0))
+        self._gates = defaultdict[str, Gate](lambda: Gate(0))  # a new gate has no slots until `enter` resizes it
 
     async def enter(self, priority: JobPriority, stage_id: str, cost: float) -> Callable[[], None]:
         """Wait until a call may be sent. Return the function to call when it has ended."""

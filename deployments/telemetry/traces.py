@@ -1,8 +1,11 @@
-"""Record the spans of requests and jobs. A job's database row stores the W3C traceparent of the request that created it.
+"""Record the OpenTelemetry spans of requests and jobs.
 
-The ids of a job's span and of its attempts' spans are derived from that row, not random. So any process that continues a
-job after a crash adds to the same trace, and the job's own span is written once, at its end. OpenTelemetry's context
-managers allow neither, so spans are built here as plain data.
+A job's database row stores the trace context (the W3C `traceparent`) of the request that created the job. The ids of the
+job's span and of its attempts' spans are computed from that row, and are not random. So a process that continues the job
+after a crash adds to the same trace. The job's own span is written once, by the process that ends the job.
+
+OpenTelemetry's context managers choose random ids, and end a span in the process that began it. So spans are built here
+as plain data instead.
 """
 
 import secrets
@@ -31,7 +34,7 @@ def is_recorded(context: TraceContext | None) -> bool:
 def job_context(traceparent: str | None, job_id: str) -> TraceContext | None:
     """Return the context of a job's own span, from the traceparent in its row."""
     parent = TraceContext.parse(traceparent)
-    return None if parent is None else parent.child("job", job_id)
+    return None if parent is None else parent.child("job", job_id)  # the span's id is a hash of the parent's id and these names
 
 
 def attempt_context(traceparent: str | None, job_id: str, attempt: int) -> TraceContext | None:

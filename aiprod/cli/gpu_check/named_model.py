@@ -1,4 +1,4 @@
-"""Describe the model and the request of `aiprod doctor --gpu --model`.
+"""Describe the model that `aiprod doctor --gpu --model` checks, and the request that it runs on that model.
 
 Both the command and its child process build the model family and its plans from this description.
 """
@@ -31,6 +31,7 @@ class NamedModel:
     def plan(self, family: Family, **more: Any) -> Plan:
         """Plan the request, with additional fields. Raises InvalidRequestError."""
         body = {"seed": 0, **self.request, **more}
+        # `plan_requests` plans a mix of requests, each with a weight for how often it occurs. Here the mix has one request.
         traffic_weight = 1.0
         ((planned, _),) = plan_requests([(body, traffic_weight)], [family])
         # `step.other` is set on a step that calls a stage of another model.
@@ -48,7 +49,7 @@ class NamedModel:
     def fetch(self) -> None:
         """Check the request, and then fetch the weights. Raises AiprodError."""
         family = self.family()
-        if family.architecture.outline is None:
+        if family.architecture.outline is None:  # only a remote model has no `outline` (its networks on the meta device)
             raise InvalidRequestError(f"{family.name} is on another server, and uses no GPU here; name a model with weights", field="model")
         self.plan(family)
         family.pull()

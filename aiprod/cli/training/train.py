@@ -39,8 +39,8 @@ Source = Annotated[
     Path | None,
     typer.Argument(
         metavar="CLIPS",
-        help="A folder or table of clips; the folder of a run, which goes on; a curriculum of several phases (.yaml); or a recipe (.yaml) "
-        "of the miniature's own networks.",
+        help="A folder or table of clips to train on. It may also be the folder of a run to resume, a curriculum of several phases "
+        "(.yaml), or a recipe (.yaml) for the miniature's own networks.",
         show_default=False,
     ),
 ]
@@ -56,21 +56,28 @@ def train(
     model: Annotated[
         str | None,
         typer.Option(
-            help="The model to train for: miniature, aiprod, ltx2, or a Wan by its short name, such as wan2.2-5b, its name on the hub, or "
-            "its folder. [default: miniature]"
+            help="The model to train for: miniature, aiprod, ltx2, or a Wan model. Give a Wan model by its short name (such as "
+            "wan2.2-5b), its name on the hub, or its folder. [default: miniature]"
         ),
     ] = None,
     weights: Annotated[
-        str | None, typer.Option(help="The folder of weights for --model, or the finished model that a --new-model begins with.")
+        str | None, typer.Option(help="The folder of weights for --model. With --new-model: a finished model to start from.")
     ] = None,
     trigger: Annotated[str | None, typer.Option(help="A new word for what the clips show. It also names the LoRA.")] = None,
     control: Annotated[
         str | None,
-        typer.Option(help="Train a LoRA that follows a reference video, seen through this control: canny, detail, or video as it is."),
+        typer.Option(
+            help="Train a LoRA that follows a reference video. The value says what the LoRA sees of that video: canny (its edges), "
+            "detail (a blurred copy) or video (all of it)."
+        ),
     ] = None,
     full: Annotated[bool, typer.Option("--full", help="Train all weights instead of a LoRA.")] = False,
     from_lora: Annotated[
-        list[str] | None, typer.Option(help="Begin with this LoRA: a file, or a name that the model serves. Twice for a pair.")
+        list[str] | None,
+        typer.Option(
+            help="Begin with this LoRA: a file, or a name that the model serves. Repeat the option for a pair of high-noise and "
+            "low-noise LoRAs."
+        ),
     ] = None,
     steps: Annotated[
         int | None, typer.Option(help="The steps of the whole run, or of each part of a new model. [default: by the number of clips]")

@@ -1,6 +1,7 @@
 """Hold and validate the options of `aiprod k8s init` that describe the user's cluster (the "site"): image, stores and volume.
 
-The stores are PostgreSQL, Redis and the bucket. With `--trial-stores`, the overlay runs them itself.
+That command writes a kustomize overlay, which adapts AIPROD's manifests to the site. The stores are PostgreSQL, Redis and
+the bucket. With `--trial-stores`, the overlay runs them in the cluster too, for trying AIPROD out.
 """
 
 import re
@@ -35,14 +36,15 @@ OPTION_PATTERNS = {
 }
 STORES = ("database", "redis", "bucket")  # the options that name a store
 PASSWORD = re.compile(r"://[^/@:]*:.*@|password=")  # finds a password in a URL
-SECRETS = (*API_SECRET_KEYS, *OPTIONAL_SECRET_KEYS, "REDIS_PASSWORD")  # variables that belong in the Secret, and that --env refuses
+# The environment variables that belong in the Kubernetes Secret. The option --env refuses them.
+SECRETS = (*API_SECRET_KEYS, *OPTIONAL_SECRET_KEYS, "REDIS_PASSWORD")
 DEFAULT_PORTS = {"postgres": 5432, "https": 443, "http": 80}  # by the prefix of a URL's scheme
 MAX_PORT = 65535
-# The API's args for the trial stores. Only pods can reach that bucket, so `links` is off and downloads go through the API.
+# The API's config args with `--trial-stores`.
 TRIAL_ARGS = {
-    "database": "postgresql+psycopg://",
+    "database": "postgresql+psycopg://",  # the rest comes from environment variables such as PGHOST
     "artifacts": "s3://aiprod/artifacts",
-    "links": False,
+    "links": False,  # only pods can reach this bucket, so downloads go through the API instead of links to the bucket
 }
 
 

@@ -1,6 +1,7 @@
 """Make generated captions follow the user's hint, such as "The grey rabbit is called zorb."
 
-A name that the captioning model left out is inserted after its noun. What a caption still lacks of the hint is reported.
+The captioning model often ignores a name in the hint. The name is then inserted after its noun: "A rabbit hops" becomes
+"A rabbit called zorb hops". If a caption still does not follow the hint, the user is told what is missing.
 """
 
 import re
@@ -9,9 +10,11 @@ from dataclasses import dataclass
 from aiprod.training.data.triggers import has_word
 from aiprod_components.words import words_in
 
-# Matches a name after an optional article: quoted text, or one word and any capitalized words that follow it.
+# Matches a name after an optional article. A name is either quoted text, or one word and any capitalized words that follow
+# it, as in: zorb, Mister Zorb, "the grey one".
 NAME = r"""(?:(?:an?|the) )?(?P<name>["“'][^"”']+["”']|[^\s,;!?]+(?: (?-i:[A-Z])[^\s,;!?]*)*)"""
-# Patterns that find a name in a hint. The last word of the group `thing` is the noun to look for in the caption.
+# Patterns that find a name in a hint: "the rabbit is called zorb", "the rabbit's name is zorb", "call the rabbit zorb".
+# The group `thing` has the phrase whose noun ("rabbit") is to be found in the caption.
 NAMING_PATTERNS = (
     re.compile(rf"(?:(?P<thing>[^,;]*?),? )?(?<![\w-])(?:called|named) {NAME}", re.IGNORECASE),
     re.compile(rf"(?P<thing>[^,;]*?)(?:['’]s)? name is {NAME}", re.IGNORECASE),

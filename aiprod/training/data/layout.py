@@ -1,6 +1,7 @@
-"""Find a dataset's files in the folder layouts of common trainers: the clips, and each one's captions, mask and reference video.
+"""Find a dataset's files in the folder layouts of common trainers, such as kohya and OneTrainer.
 
-A "namesake" is a file with the same name before its ending, as masks/a.png is for videos/a.mp4.
+The files are the clips, and each clip's captions, mask and reference video.
+A "namesake" of a file has the same name apart from its ending (extension): masks/a.png is a namesake of videos/a.mp4.
 """
 
 import os
@@ -20,9 +21,10 @@ CONFIG_ENDINGS = (".yaml", ".yml", ".toml")
 CACHE_ENDINGS = (".safetensors", ".npz", ".pt", ".arrow")  # latents and embeddings that other trainers have cached
 # Endings of files that are never clips, and are skipped silently: texts, tables, configs, and other trainers' caches.
 NON_CLIP_ENDINGS = (*CAPTION_ENDINGS, *TABLE_ENDINGS, *UNSUPPORTED_TABLE_ENDINGS, *CONFIG_ENDINGS, ".md", ".html", ".log", *CACHE_ENDINGS)
+# The usual names of a dataset's subfolders for clips, and for captions.
 CLIP_FOLDERS = ("videos", "video", "clips", "images")
 CAPTION_FOLDERS = ("captions", "caption", "prompts")
-REPEAT_FOLDER = re.compile(r"\d+_.+")  # kohya's folder names with a repeat count, such as 10_zorb woman
+REPEAT_FOLDER = re.compile(r"\d+_.+")  # kohya's folder names: a repeat count and a subject, such as "10_red car"
 REGULARIZATION_FOLDER = re.compile(r"reg(ulari[sz]ation)?([ _-](images|img|data))?")  # kohya's folder of regularization ("class") images
 OTHER_SPLITS = ("test", "val", "valid", "validation", "eval")  # the splits of a Hugging Face dataset other than train
 # Two reasons for leaving a clip out. In messages they follow the clip's name.
@@ -49,6 +51,7 @@ def find_namesake(folder: Path, stem: str, folders: FileFinder) -> Path | None:
     """Return the video in `folder` that is named `stem`, with any ending. Without one, return the image of that name.
 
     The video comes first, since an image of the same name may be just its thumbnail.
+    `folders` does the search, and caches each folder's listing.
     """
     files = (file for file in folders.namesakes(folder, stem) if file.suffix.lower() not in NON_CLIP_ENDINGS)
     return min(files, key=lambda file: (file.suffix.lower() not in MEDIA_ENDINGS, is_image(file)), default=None)

@@ -10,9 +10,10 @@ from aiprod_components.families.base import Family
 
 
 def with_prompts(row: Row, family: Family, *, trigger: str | None = None, default_caption: str | None = None) -> Row:
-    """Return the row with its captions turned into training prompts, and with a note for each caption that loses text.
+    """Return a dataset's row (one clip) with its captions turned into training prompts.
 
-    `default_caption` is the caption for a row that has none of its own.
+    The row also gets notes, which are warnings for the user, for example that a caption was cut.
+    `trigger` is a new word for what the clips show. `default_caption` is the caption for a row that has none of its own.
     """
     captions = row.captions
     if not captions and default_caption:
@@ -22,12 +23,13 @@ def with_prompts(row: Row, family: Family, *, trigger: str | None = None, defaul
     prompts = [as_prompt(caption, family, trigger=trigger) for caption in captions]
     first, *others = prompts
     unshortened = (with_trigger(caption, trigger) if trigger else caption for caption in captions)
+    # `dict.fromkeys` drops repeated notes, and keeps the order.
     notes = dict.fromkeys(note for caption, prompt in zip(unshortened, prompts, strict=True) for note in _notes(caption, prompt, family))
     return replace(row, caption=first, other_captions=tuple(others), notes=(*row.notes, *notes))
 
 
 def as_prompt(caption: str, family: Family, *, trigger: str | None) -> str:
-    """Return one caption as it is trained."""
+    """Return the prompt that training uses for a caption: with the trigger word, and within the model's limit."""
     caption = normalize_caption(caption)
     maximum = family.limits.max_prompt_bytes
     if not trigger:
@@ -45,7 +47,7 @@ def _shorten(text: str, maximum: int) -> str:
     if len(text.encode()) <= maximum:
         return text
     truncated = text.encode()[:maximum].decode(errors="ignore")
-    for boundary in (r"[.!?](?= )|[。！？]", r"\S(?= )"):
+    for boundary in (r"[.!?](?= )|[。！？]", r"\S(?= )"):  # first the end of a sentence, then the end of a word
         ends = [
             found.end()
             for found in re.finditer(boundary, text[: len(truncated) + 1])

@@ -25,7 +25,7 @@ QUOTED = re.compile(r'["“„«「]([^"“”„«»「」]*)["”“»」]')
 
 
 def parse_languages(text: str) -> list[str]:
-    """Return the English names for a list such as "de, Swahili". Raises InvalidRequestError for a code that is not known here."""
+    """Return the languages' English names: "de, Swahili" gives German and Swahili. Raises InvalidRequestError for an unknown code."""
     known = {key.casefold(): each.name for each in languages().values() for key in (each.code, each.name)}
     entries = [entry.split() for entry in re.split("[,;]", text)]
     # Split an entry into words only if all are codes: "de ja" is two languages, but "Swiss German" is one.
@@ -41,13 +41,17 @@ def parse_languages(text: str) -> list[str]:
 
 
 def find_untranslated(rows: Sequence[Row], wanted: Sequence[str]) -> list[Row]:
-    """Return the clips that lack one of these languages. Of several rows for one file, only the first is translated."""
+    """Return the rows (clips) that lack one of the `wanted` languages. Of several rows for one file, only the first counts."""
+    # In a dict the last value for a key wins, so go backwards to keep each file's first row. The result is reversed back.
     first_rows = {row.video: row for row in reversed(rows) if row.caption and not row.error}
     return [row for row in reversed(first_rows.values()) if set(wanted) - set(row.languages)]
 
 
 def translate_captions(rows: Sequence[Row], captioner: Captioner, *, wanted: Sequence[str], watch: Callable[[int], None]) -> dict[str, str]:
-    """Add the languages that each clip lacks. Return, by the names of clips, why some still lack one."""
+    """Translate each clip's caption into the `wanted` languages that it lacks. Return an error message for each clip that failed.
+
+    The messages are keyed by the clips' names. `watch` is called with the number of clips that are done.
+    """
     errors: dict[str, str] = {}
 
     def translate(row: Row) -> None:

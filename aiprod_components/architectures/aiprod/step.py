@@ -1,4 +1,8 @@
-"""Build the batch rows of one AIPROD v2 sampler step, and apply guidance to their predictions (see `stages/guided_step.py`)."""
+"""Run one sampler step of AIPROD v2: build the network's inputs, and combine its predictions by guidance.
+
+Guidance needs several forward passes, such as one with the prompt and one with the negative prompt. Each pass is one row
+of a batch. The logic that all architectures share is in `stages/guided_step.py`.
+"""
 
 from dataclasses import replace
 
@@ -13,12 +17,16 @@ from aiprod_components.stages.guided_step import GuidedStep, StreamStep, Velocit
 
 
 class RunningStep(GuidedStep):
-    """One request's sampler step in progress, for its video and audio streams. `is_cached` turns the block cache on."""
+    """One request's sampler step in progress. `is_cached` turns the block cache on.
+
+    A request has up to two streams of latents: video (`state.pictures`) and audio (`state.sound`). A missing one is None.
+    """
 
     def __init__(self, state: FlowState, *, is_cached: bool) -> None:
         def start(stream: Stream | None, guidance: Guidance) -> StreamStep | None:
             if stream is None:
                 return None
+            # `sampling` is assigned below, before `start` is called. `_guide` combines the predictions of all passes into one.
             return StreamStep(stream, stream.start_step(state.done, sampling=sampling), guidance, _guide)
 
         sampling = state.sampling
@@ -41,14 +49,16 @@ class RunningStep(GuidedStep):
         """Return one batch row for each guidance pass."""
         state = self._state
         images, audio = (None if step is None else self._query(step) for step in self._streams)
+        # Guides are extra tokens that condition the video. They get noise to match the video's noise level.
         guides = state.guides if images is None else state.noisy_guides(images.sigma)
+        # Below, `kind` is the kind of pass: "conditional", "unconditional", "perturbed" or "isolated".
         return [
             Row(
                 images,
                 audio,
                 guides,
                 *self._prompt(kind),
-                skipped_blocks=state.sampling.guidance.stg_blocks if kind == "perturbed" else (),  # skip guidance (STG)
+                skipped_blocks=state.sampling.guidance.stg_blocks if kind == "perturbed" else (),  # for skip guidance (STG)
                 has_cross_attention=kind != "isolated",  # an isolated pass predicts video and audio separately
                 loras=state.loras,
                 computed=self.reusable_residuals(kind),

@@ -1,8 +1,11 @@
-"""Describe the structure of each supported transformer class, for step skipping, batching and sequence parallelism.
+"""Describe how each supported transformer class is built, in a `TransformerLayout`.
 
-A `TransformerLayout` is such a description. A "block list" is an `nn.ModuleList` of transformer blocks, given by its attribute
-name. A "stream" is one of the token tensors that a block returns: the video tokens, and in some models the prompt
-tokens. A "skipped pass" is a forward pass that reuses an earlier result instead of running the blocks.
+Step skipping, batching and sequence parallelism need this description. It uses three terms:
+
+- A "block list" is an `nn.ModuleList` of transformer blocks, given by its attribute name.
+- A "stream" is one of the token tensors that a block returns: the video tokens (in an image model, the image tokens),
+  and in some models the prompt tokens.
+- A "skipped pass" is a forward pass that reuses an earlier result instead of running the blocks.
 """
 
 from dataclasses import dataclass, replace
@@ -24,13 +27,14 @@ BATCHED_ARGUMENTS = (
 class TransformerLayout:
     """The structure of one transformer class.
 
-    - `blocks`: the block lists that the block cache may skip, in order. All return the same token streams.
+    - `blocks`: the main block lists, in order. All return the same streams. The block cache may skip these blocks when
+      their output would change little.
     - `stream`: the index of the video tokens among these streams.
-    - `has_text`: whether the blocks also return the prompt tokens.
+    - `has_text`: whether the prompt tokens are one of these streams.
     - `early_blocks`: a block list that runs before `blocks`, while image and prompt tokens are still separate. It is
       left out only when the whole pass is skipped.
     - `text_first`: whether the prompt tokens come first when image and prompt tokens are joined after `early_blocks`.
-    - `text_blocks`: a list that only the prompt goes through, which a skipped pass does not need.
+    - `text_blocks`: a block list that processes only the prompt. A skipped pass leaves it out too.
     - `control_blocks`: VACE's parallel block list, whose outputs ("hints") are added to the video tokens.
     - `can_batch`: whether passes can be batched by concatenating the arguments in `BATCHED_ARGUMENTS`. That needs prompts of a fixed
       length, and no other argument that differs between requests.

@@ -1,4 +1,7 @@
-"""Build the errors for diffusers pipelines that AIPROD does not support. Each names the pipeline, and says how to add it."""
+"""Build the errors for diffusers pipelines that AIPROD does not support. Each names the pipeline, and says how to add it.
+
+An "index" is the JSON file in a model's folder that names its pipeline class: model_index.json, or MODULAR_INDEX.
+"""
 
 from collections.abc import Iterable
 from pathlib import Path
@@ -15,7 +18,10 @@ MAX_QUOTED = 80  # characters of a class name that an error quotes
 
 
 def unserved_error(file: Path, index: Config, *, served: Iterable[str]) -> CheckpointError:
-    """Return the error for a model_index.json whose pipeline has no row in `diffusers/kinds.py`."""
+    """Return the error for an index whose pipeline is not in the table of supported ones (`diffusers/kinds.py`).
+
+    `served` names the supported pipelines.
+    """
     name = str(index.get("_class_name"))
     return CheckpointError(
         f"{file} is of a {name[:MAX_QUOTED]}, which is not served; {OTHER_SERVER_HINT}, "
@@ -24,7 +30,7 @@ def unserved_error(file: Path, index: Config, *, served: Iterable[str]) -> Check
 
 
 def is_modular_index(file: Path, index: Config) -> bool:
-    """Return whether an index describes a modular pipeline, which even a model_index.json may do."""
+    """Return whether an index describes a modular pipeline. The file's name is not enough: a model_index.json may describe one too."""
     return file.name == MODULAR_INDEX or BLOCKS_CLASS_KEY in index or str(index.get("_class_name")).endswith("ModularPipeline")
 
 

@@ -1,7 +1,8 @@
 """Save work in skip guidance (STG): start the perturbed pass at its first perturbed block.
 
-The perturbed pass skips self-attention in some blocks. Before the first of them it computes the same as the
-conditional pass, so it can start from that pass's tokens.
+STG adds a "perturbed" forward pass, which skips self-attention in some blocks. The blocks before the first such block
+are "shared": there, the perturbed pass would compute the same as the conditional pass (the normal pass with the prompt).
+So the perturbed pass can start from the tokens that the conditional pass had after the shared blocks.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -18,8 +19,9 @@ Block = Callable[..., Streams]  # a transformer block, which returns the video t
 class SharedBlocks:
     """Saves tokens during the conditional passes of one step, and hands them to its perturbed passes.
 
-    `starts` maps each request's id to the index of its first perturbed block. `keeping` and `resuming` take the
-    transformer's blocks, and yield what its loop calls instead (see `hf/routed_blocks.py`).
+    `starts` maps each request's id to the index of its first perturbed block.
+    `keeping` is for conditional passes, and `resuming` for perturbed passes. Both take the transformer's blocks, and yield
+    a replacement for each block. The transformer's loop then calls the replacements (see `hf/routed_blocks.py`).
     """
 
     def __init__(self, starts: Mapping[int, int]) -> None:
@@ -27,7 +29,10 @@ class SharedBlocks:
         self._saved: dict[int, Streams] = {}
 
     def keeping(self, rows: Mapping[int, int], blocks: Iterator[Block]) -> Iterator[Block]:
-        """Run all blocks, and save each request's tokens at its start block. `rows` maps requests to their conditional batch row."""
+        """Run all blocks, and save each request's tokens before its first perturbed block.
+
+        `rows` maps each request's id to the row of its conditional pass in the batch.
+        """
         for number, block in enumerate(blocks):
             starting = {request: row for request, row in rows.items() if self._starts.get(request) == number}
             yield partial(self._keep, starting, block)
@@ -44,6 +49,7 @@ class SharedBlocks:
             yield block if number >= self._starts[requests[0]] else lambda **_: saved
 
     def _keep(self, rows: Mapping[int, int], block: Block, **kwargs: Any) -> Streams:
+        """Save the block's input tokens for the requests in `rows`, each as a batch of one row. Then run the block."""
         for request, row in rows.items():
             self._saved[request] = kwargs["hidden_states"][row, None], kwargs["audio_hidden_states"][row, None]
         return block(**kwargs)

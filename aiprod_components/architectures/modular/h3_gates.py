@@ -1,4 +1,4 @@
-"""Add to diffusers' H3 transformer the gate layers of FastH3's sparse attention, which its own class lacks.
+"""Add the gate layers that FastH3 needs to diffusers' MiniMax-H3 transformer, which has no such layers.
 
 FastH3 is a distillation of MiniMax-H3 that uses Video Sparse Attention. In each block, a gate layer weights the
 coarse part of that attention (see `hf/tiled_attention.py`).
@@ -18,9 +18,10 @@ T = TypeVar("T", bound=Tensor)
 
 @dataclass(frozen=True)
 class Gates:
-    """Adds the gate layers to a transformer if `is_sparse`.
+    """Adds the gate layers to a transformer that runs with sparse attention (`is_sparse`).
 
-    `may_drop` allows ignoring a checkpoint's gates, because dense attention was requested. `source` names the checkpoint in errors.
+    Dense attention has no use for a checkpoint's gate weights. They are dropped only with `may_drop`, which means that the
+    user has asked for dense attention explicitly (`sparsity: 0`). `source` names the checkpoint in errors.
     """
 
     source: str
@@ -38,10 +39,9 @@ class Gates:
         return shapes
 
     def fit(self, network: nn.Module, stored: Mapping[str, T]) -> dict[str, T]:
-        """Add the gates, and return the tensors of the checkpoint (`stored`) to load.
+        """Make the network and its checkpoint match: add the gates, and return those of the `stored` tensors that are to be loaded.
 
-        Raises CheckpointError if a needed gate is missing, or if the checkpoint's gates would be dropped without
-        `may_drop`.
+        Raises CheckpointError if the checkpoint lacks a needed gate, or if it has unneeded gates and `may_drop` is false.
         """
         if not self.is_sparse and not self.may_drop and any(GATE_LAYER in key for key in stored):
             raise CheckpointError(f"{self.source} is trained for sparse attention; set its published sparsity, such as 0.9, or 0 for dense")

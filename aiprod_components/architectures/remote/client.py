@@ -1,4 +1,7 @@
-"""Call the HTTP API of a remote engine: create a video job, poll it, download its file and delete it."""
+"""Call the HTTP API of a remote engine: create a video job, poll it, download its file and delete it.
+
+A remote engine is another video server, such as vLLM-Omni or FastVideo, to which AIPROD forwards a model's requests.
+"""
 
 import io
 import os
@@ -33,10 +36,10 @@ MAX_LISTED_JOBS = 100  # jobs to list at once; FastVideo refuses a higher limit
 
 @dataclass(frozen=True)
 class Job:
-    """A job on a remote server. `id` is empty while the request is sent but not answered.
+    """A job on a remote server. `id` is empty until the server has responded to the request that creates the job.
 
-    `after` is used only for servers on which jobs must not overlap (see `overlaps.py`). It has the ids of the jobs
-    that the server listed before this one was created, joined by commas.
+    `after` has the ids of the jobs that the server listed before this job was created, joined by commas. It is used only
+    for servers that mix up concurrent jobs, to check that this job ran alone (see `overlaps.py`).
     """
 
     server: str

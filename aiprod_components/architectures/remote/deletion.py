@@ -1,6 +1,7 @@
-"""Delete a job on its remote server once it is not needed: AIPROD has stored its video, or AIPROD's job failed or was cancelled.
+"""Delete a job from the remote server that has made a video for AIPROD, once that job is no longer needed.
 
-Until then, the video must stay on the server: if an AIPROD process dies, the next attempt downloads the video again.
+That is when AIPROD's own job has ended: its video is stored, or it has failed or was cancelled. Until then, the video
+must stay on the remote server. If an AIPROD process dies, the next attempt downloads the video again.
 """
 
 import logging
@@ -14,25 +15,29 @@ from aiprod_components.errors import EngineError
 
 log = logging.getLogger(__name__)
 
-# Retries back off exponentially, from the first pause to the longest one, both in seconds. All tries take two hours.
+# The pause between tries doubles each time, from the first pause up to the max. All tries together take two hours.
 FIRST_PAUSE_SECONDS = 0.25
 MAX_PAUSE_SECONDS = 30.0
 MAX_TRIES = 240
 
 
 class Deleter:
-    """Deletes a job as soon as `may_delete()` is true. Retries run in a daemon thread for each job."""
+    """Deletes jobs from remote servers. Each job's retries run in a daemon thread.
+
+    `overlaps` is set for servers that mix up concurrent jobs. It tells whether a job ran alone (see `overlaps.py`).
+    """
 
     def __init__(self, client: EngineClient, overlaps: Overlaps | None) -> None:
         self._client = client
         self._overlaps = overlaps
 
     def delete(self, job: Job, *, may_delete: Callable[[], bool]) -> None:
+        """Delete a remote job, now or later. `may_delete()` returns whether AIPROD's own job has ended."""
         if not (may_delete() and self._try_delete(job)):
             Thread(target=self._retry, args=(job, may_delete), name="deleting", daemon=True).start()
 
     def _retry(self, job: Job, may_delete: Callable[[], bool]) -> None:
-        """Retry with backoff, until `may_delete()` has become true and the deletion is settled, or the tries run out."""
+        """Wait until `may_delete()` is true, then retry the deletion until no retry is needed. Give up after MAX_TRIES pauses."""
         is_due = False
         for tries in range(MAX_TRIES):
             time.sleep(min(FIRST_PAUSE_SECONDS * 2**tries, MAX_PAUSE_SECONDS))
@@ -48,7 +53,7 @@ class Deleter:
             ran_alone = self._overlaps is None or self._overlaps.ran_alone(job.server, job.id, after=job.after)
             if ran_alone is None:  # not known yet, so try again later
                 return False
-            if not ran_alone:  # a job that overlapped with another must stay, as evidence (see `overlaps.py`)
+            if not ran_alone:  # the job must stay listed, so that the other job's owner can detect the overlap too
                 return True
             return self._client.delete(job.server, job.id)
         except EngineError as error:

@@ -7,8 +7,8 @@ tokens of the same time. The video backbone knows nothing of this, so its weight
                                        ↕                     ↕
     audio ────────── attention block ──●── attention block ──●── velocity
 
-The exchange is hard-wired by time. Attention between the streams would first have to learn which moments belong together,
-and took many times longer to learn the sound of a bouncing object.
+Which tokens exchange features is fixed by their times, and is not learned. Attention between the streams would first have
+to learn which moments belong together. It would need many times longer to learn the sound of a bouncing object.
 """
 
 import math
@@ -28,11 +28,11 @@ from aiprod_components.models.configs import AudioStreamConfig
 
 POOLED_SIDE = 4  # frames of any size are pooled to POOLED_SIDE x POOLED_SIDE cells for the audio stream
 NUM_SINUSOIDS = 4  # number of sinusoids that encode the time between an audio latent and its nearest latent frame
-HALF_PERIOD_SECONDS = 0.25  # seconds; half the period of the slowest sinusoid
+HALF_PERIOD_SECONDS = 0.25  # half the period of the slowest of these sinusoids; each further one is twice as fast
 
 
 class Velocities(NamedTuple):
-    """The predicted velocities of the video's tokens (`pictures`) and of the audio's (`sound`)."""
+    """The predicted velocities of the video (`pictures`: G tokens of C channels) and of the audio (`sound`: L latents of A channels)."""
 
     pictures: Float[Tensor, "B G C"]
     sound: Float[Tensor, "B L A"]
@@ -49,10 +49,12 @@ class TimeAlignment(NamedTuple):
     def of(cls, tokens: Tokens, audio: Tokens) -> "TimeAlignment":
         """Align video tokens and audio tokens. The first sample's times are used, since all samples of a batch have the same."""
         t, h, w = tokens.grid
-        frame_times = tokens.positions[0, : t * h * w : h * w, 0]  # of each latent frame's first token
+        # `positions` is indexed by sample, token and axis; axis 0 is the time. Take each latent frame's first token.
+        frame_times = tokens.positions[0, : t * h * w : h * w, 0]
         audio_times = audio.positions[0, :, 0]
-        offsets = audio_times[:, None] - frame_times
+        offsets = audio_times[:, None] - frame_times  # L x T, in seconds
         frames = offsets.abs().argmin(dim=1)
+        # For each audio latent, the phase of each sinusoid at the latent's offset from its nearest frame.
         angles = (
             math.pi
             / HALF_PERIOD_SECONDS

@@ -15,7 +15,7 @@ from aiprod_components.models.configs import UpsamplerConfig
 
 
 class ResidualBlock(nn.Module):
-    """Two 3D convolutions with a skip connection. The second one's weights start at zero."""
+    """Applies norm, SiLU and a 3D convolution twice, and adds the input. The second convolution's weights start at zero."""
 
     def __init__(self, width: int) -> None:
         super().__init__()
@@ -30,11 +30,13 @@ class ResidualBlock(nn.Module):
 
 
 class LatentUpsampler(nn.Module):
-    """Predicts a correction to simply enlarged latents, with residual blocks before and after a pixel shuffle.
+    """Enlarges latents in a simple way, and adds a correction that a network predicts.
 
-    The simple enlargement repeats each latent, or applies `linear_map`. A VAE with a linear code (`linear_code.py`)
-    needs the map, because its channels stand for patterns within a block, which repeating would not enlarge. The map
-    is fitted before the first training step.
+    The network has residual blocks before and after a pixel shuffle. The simple enlargement repeats each latent, or
+    multiplies it and its neighbours by the matrix `linear_map`, which is fitted before the first training step.
+
+    The matrix is needed for a VAE that encodes patches of pixels by their principal components (`linear_code.py`). Each
+    channel then stands for a pattern within a patch. Repeating a latent would repeat that pattern, not enlarge it.
     """
 
     linear_map: Tensor
@@ -42,9 +44,10 @@ class LatentUpsampler(nn.Module):
     def __init__(self, config: UpsamplerConfig) -> None:
         super().__init__()
         self.config = config
-        # The factors of the pixel shuffle in time, height and width.
+        # The factors of the pixel shuffle in time, height and width. To scale by 3/2, for example, the shuffle enlarges
+        # by the numerator 3, and `_resize` then shrinks by the denominator 2.
         self.steps = (2 if config.temporal else 1, config.numerator, config.numerator)
-        copies = self.steps[0] * self.steps[1] * self.steps[2]
+        copies = self.steps[0] * self.steps[1] * self.steps[2]  # the number of positions that one latent is enlarged to
         self.enter = Conv3d(config.latent_channels, config.width, 3, padding=1)
         self.before = nn.Sequential(*(ResidualBlock(config.width) for _ in range(config.blocks)))
         self.expand = Conv3d(config.width, copies * config.width, 1)
@@ -52,6 +55,7 @@ class LatentUpsampler(nn.Module):
         self.leave = Conv3d(config.width, config.latent_channels, 3, padding=1)
         nn.init.zeros_(self.leave.weight)
         if config.linear_map:
+            # Maps the channels of 3 x 3 latents (NEIGHBOURHOOD_SIZE) to those of the enlarged middle latent.
             self.register_buffer("linear_map", torch.zeros(NEIGHBOURHOOD_SIZE * config.latent_channels, copies * config.latent_channels))
             nn.init.zeros_(cast(Tensor, self.leave.bias))
 

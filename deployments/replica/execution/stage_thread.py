@@ -1,10 +1,13 @@
 """Run all of a replica's calls in its single compute thread, interleaving them step by step.
 
-A `Task` is one call (`task.py`). After each sampler step, and after each call without such steps, the thread picks
-the next task (`task_order.py`).
+A `Task` is one call (`task.py`). The thread picks the next task (`task_order.py`) after each sampler step. A call without
+sampler steps, such as encoding a prompt, runs whole.
+
 Compatible requests are batched into one step if that is faster (`batch_sizes.py`) and fits in memory (`gpu/step_memory.py`).
-The states of the other requests are offloaded to RAM meanwhile.
-With `min_ranks`, subgroups of the replica's ranks run steps in parallel (`subgroup_tasks.py`).
+Meanwhile, the sampler states of the other requests, such as their latents, are offloaded to RAM.
+
+A replica with several ranks (GPUs) can run the steps of different calls in parallel, each on some of its ranks. The
+config option `min_ranks` turns this on (`subgroup_tasks.py`).
 """
 
 import threading
@@ -50,7 +53,10 @@ class _ControlWork:
 
 
 class StageThread:
-    """Runs a replica's networks in one thread: each thread would start its own OpenMP pool, and these would compete for the cores."""
+    """Runs all of a replica's networks in one thread.
+
+    With several threads, each would start its own OpenMP pool, and the pools would compete for the cores.
+    """
 
     def __init__(self, name: str, gpu: GPU | None = None, *, ranks: int = 1) -> None:
         self._pool = ThreadPoolExecutor(max_workers=1, thread_name_prefix=name)
@@ -61,16 +67,16 @@ class StageThread:
         self._is_working = False  # whether the thread's loop (`_work`) is running
         self._woken = threading.Event()  # set when work arrives, or a subgroup's step ends
         self._gpu = gpu or GPU(torch.device("cpu"))
-        self._memory = StepMemory(self._gpu)
-        self._cores = CpuThreads()
+        self._memory = StepMemory(self._gpu)  # knows how much GPU memory a step needs
+        self._cores = CpuThreads()  # sets PyTorch's thread count
         self._computing: list[Task] = []  # the calls that the thread computes right now
         self._running_control_work: _ControlWork | None = None
         self._broken_message: str | None = None  # once the replica is broken: the error message for all work
-        self.sizes = BatchSizes()
+        self.sizes = BatchSizes()  # learns the best batch size from the durations of steps
         self.order = TaskOrder(self._gpu)
         self.subgroups = SubgroupTasks(self._gpu, self.order, count=ranks, wake=self._woken.set)
-        self.watchdog = Watchdog(self._gpu)
-        self.host = Host(is_cpu=self._gpu.is_cpu)
+        self.watchdog = Watchdog(self._gpu)  # detects when this thread hangs
+        self.host = Host(is_cpu=self._gpu.is_cpu)  # the CPU threads that prepare calls and finish their output
         self.health = Health(name, check_for_hang=self.check_for_hang, refuse_work=self._refuse_all)
 
     def submit(self, function: Callable[..., T], *arguments: Any) -> Future[T]:

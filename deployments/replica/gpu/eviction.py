@@ -1,4 +1,4 @@
-"""Choose which weights to offload from a full GPU, by predicting which stages will be needed last."""
+"""Choose which weights to offload from a full GPU: those whose next use is predicted to be furthest in the future."""
 
 from collections.abc import Container, Mapping
 
@@ -14,7 +14,7 @@ class EvictionOrder:
 
     def __init__(self) -> None:
         self.waiting: Container[str] = ()  # the stages that have waiting calls
-        self._recent: list[str] = []  # stages by their last use; the current one is last
+        self._recent: list[str] = []  # the stages in the order of their last use; the stage that computes now is last
         self._expected: list[str] = []  # the other stages, in the predicted order of their next use
 
     def note(self, stage_id: str) -> None:
@@ -23,7 +23,8 @@ class EvictionOrder:
             return
         last_use = self._recent.index(stage_id) if stage_id in self._recent else 0
         others = [each for each in self._recent if each != stage_id]
-        # First the stages that ran since this stage's last use, in the same order; then the older ones, the most recent first.
+        # Expect first the stages that ran since this stage's last use, in the same order. Then expect the older stages,
+        # the most recent first. For example, if A, B, C, D, E have run and C runs again, expect D, E, B, A.
         self._expected = [*others[last_use:], *reversed(others[:last_use])]
         self._recent = [*others, stage_id]
 
@@ -33,12 +34,13 @@ class EvictionOrder:
         A group is identified by its `StageSet`, the set of stages that use it. `sizes` has each group's bytes.
         """
         chosen: list[StageSet] = []
-        # Take first the groups whose next use, by any of their stages, is furthest away.
+        # Take first the groups whose next use, by any of their stages (`users`), is furthest away.
         for users in sorted(sizes, key=lambda users: min(map(self._distance, users)), reverse=True):
             if lacking > 0:
                 chosen.append(users)
                 lacking -= sizes[users]
-        for users in chosen[::-1]:  # a large group may have made the smaller ones before it needless
+        # Keep a chosen group on the GPU after all, if the other chosen groups free enough without it.
+        for users in chosen[::-1]:
             if lacking + sizes[users] <= 0:
                 chosen.remove(users)
                 lacking += sizes[users]

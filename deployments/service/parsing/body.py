@@ -1,4 +1,4 @@
-"""Parse a request's body, JSON or form, into fields and files. Both its bytes and its number of values are limited."""
+"""Parse a request's body (JSON or a form) into fields and files. Refuse a body with too many bytes or too many values."""
 
 import re
 from codecs import BOM_UTF8
@@ -16,8 +16,9 @@ from aiprod_components.pipelines.request.tracks import MAX_POINTS, MAX_TRACKS
 
 MAX_BYTES = 35_000_000  # max size of a JSON body, a gRPC message or a form's text fields; these are copied many times
 MAX_MULTIPART_BYTES = MAX_BYTES + video_probe.MAX_BYTES  # max size of a multipart body, which may also have a video file
-MAX_VALUES = 2000  # max values in a body at any depth, apart from motion tracks; real requests have far fewer
-# The field of motion tracks has its own limit. A track counts as 1 value, and each point as 4: a list and its three numbers.
+MAX_VALUES = 2000  # max values in a body, nested ones included, apart from those in `tracks`; real requests have far fewer
+# The request field `tracks` has motion tracks: paths that things in the video should follow. Each track is a list of points,
+# and each point a list of three numbers. The field has its own limit, in which a track counts as 1 value and a point as 4.
 TRACKS = "tracks"
 MAX_TRACK_VALUES = MAX_TRACKS * (1 + 4 * MAX_POINTS)
 # JSON with too many values is refused before it is parsed, by counting these tokens: strings, commas and opening brackets.
@@ -44,11 +45,13 @@ class Body:
     # The name that the client sent, for each field that was translated from another server's API (`other_clients.py`).
     sent_as: Mapping[str, str] = field(default_factory=dict[str, str])
     is_edit: bool = False  # the request edits its reference video, whose length is then the default
-    ends_with_keyframe: bool = False  # whether its only keyframe is meant for the last frame, whatever the length
-    hashed_fields: Mapping[str, Any] | None = None  # the fields to hash for an idempotency key, if not `fields`
+    ends_with_keyframe: bool = False  # the request's only keyframe is to be moved to the last frame, once the length is known
+    # A request is hashed to detect an idempotency key that is reused for another request. A route that rewrites `fields`
+    # stores here the fields that the client sent, which are then hashed instead of `fields`.
+    hashed_fields: Mapping[str, Any] | None = None
 
     def with_files(self, files: Mapping[str, bytes]) -> "Body":
-        """Return the body with these files in place of the fields of their names. Raises InvalidRequestError."""
+        """Return the body with `files` added. Each file replaces the field of the same name. Raises InvalidRequestError."""
         if twice := files.keys() & self.files.keys():
             raise _given_twice_error(min(twice))
         fields = {name: value for name, value in self.fields.items() if name not in files}

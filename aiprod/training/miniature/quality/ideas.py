@@ -2,8 +2,9 @@
 
 Usage: python -m aiprod.training.miniature.quality.ideas [LANGUAGE ...]
 
-The phrasings of each example scene are ranked by how well the denoiser's cross-attention understands them. The first
-phrasing whose video passes the rule-based judge is written to ideas.json.
+Each example scene is phrased in many ways. The phrasings are ranked by how well the denoiser's cross-attention
+understands them. Videos are then generated for the best phrasings, and the judge (`miniature/judge/`) checks from the
+pixels that they show the scene. The first phrasing that passes is written to ideas.json.
 """
 
 import argparse
@@ -31,14 +32,14 @@ FILE = Path(__file__).with_suffix(".json")
 STATED_ATTRIBUTES = ("shape", "colour", "size", "motion", "speed", "background")  # the attributes that each prompt states
 PHRASINGS = 24  # number of phrasings that are written for each example and language
 MAX_JUDGED = 3  # a video is generated for at most this many of the best phrasings
-# `IdeaFinder.misread` scores a phrasing: 0 if the denoiser reads it as meant, and about 1 if it reads it as another scene.
-# Up to this score, one good video is enough to accept the phrasing.
+# `IdeaFinder.misread` scores a phrasing, and lower is better: 0 means that the denoiser understands the intended scene, and
+# about 1 that it understands another scene. Up to this score, one good video is enough to accept the phrasing.
 GOOD_SCORE = 0.2
 # A phrasing with a higher score is dropped. Near 0.5 the seed decides which scene appears, so one good video says little
 # about the next.
 MAX_SCORE = 0.35
 PLAINEST_BONUS = 0.05  # subtracted from the score of the plainest phrasing, so that it wins close cases
-SEEDS = range(3)  # a phrasing must pass with all these seeds; the first suffices if its score is at most GOOD_SCORE
+SEEDS = range(3)  # a phrasing that scores above GOOD_SCORE must give a good video with each of these seeds
 MIN_IDEAS = 3  # min number of prompts per language
 
 

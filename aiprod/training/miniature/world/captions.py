@@ -1,6 +1,7 @@
-"""Write a random caption for a synthetic scene, in any language that has a lexicon.
+"""Write a random caption for a synthetic scene, in any language that has a lexicon (a file of words and sentence patterns).
 
-A slot is an attribute that a caption can state, such as the shape or the colour.
+A slot is an attribute that a caption can state, such as the shape or the colour. A scene with two objects also has the
+slot "relation", such as "left of". The second object's slots end in SECOND_SUFFIX, as in "shape_2".
 """
 
 import random
@@ -23,12 +24,13 @@ from aiprod.training.miniature.world.grammar import (
     load_lexicon,
 )
 
-# The slots that a caption may omit: all but the shapes and the relation. The second object's slots end in SECOND_SUFFIX.
+# The slots that a caption may omit: all but the shapes and the relation.
 DROPPABLE = frozenset(slot for slot in SLOTS if slot.removesuffix(SECOND_SUFFIX) not in ("shape", "relation"))
-STATIC_CAMERA_PROBABILITY = 0.1  # that a caption mentions a static camera
-CAPITAL_PROBABILITY = 0.4  # that it begins with a capital
-FULL_STOP_PROBABILITY = 0.3  # that it ends with a full stop
-LOWER_CASE_PROBABILITY = 0.08  # that it is all lower case
+STATIC_CAMERA_PROBABILITY = 0.1  # if the camera does not move: the probability that the caption says so
+# The probabilities that a caption begins with a capital, ends with a full stop, or is all lower case.
+CAPITAL_PROBABILITY = 0.4
+FULL_STOP_PROBABILITY = 0.3
+LOWER_CASE_PROBABILITY = 0.08
 
 
 @dataclass(frozen=True)
@@ -48,10 +50,11 @@ def write_caption(
     phrasings: Literal["seen", "held_out"] = "seen",
     slots: Collection[str] | None = None,
 ) -> Caption:
-    """Write a caption for a scene. It states the attributes in `slots`, or by default omits each with the probability `drop`.
+    """Write a caption for a scene.
 
-    By default, shapes and relations are always stated. `phrasings` chooses between the sentence patterns used in
-    training ("seen") and those kept for evaluation ("held_out").
+    With `slots`, the caption states only those attributes. Otherwise it omits each attribute in DROPPABLE with the
+    probability `drop`. `phrasings` chooses between the sentence patterns used in training ("seen") and those kept for
+    evaluation ("held_out").
     """
     lexicon = load_lexicon(language)
     values = _slot_values(scene)
@@ -61,7 +64,9 @@ def write_caption(
     nouns = {"": _noun(lexicon, values["shape"], rng)}
     if "relation" in values:
         nouns[SECOND_SUFFIX] = _noun(lexicon, values["shape_2"], rng)
+    # A lexicon has separate sentence patterns for scenes with one object and with two.
     phrasing = rng.choice(lexicon.phrasings["two" if "relation" in values else "one", phrasings])
+    # Fill in the pattern, starting in the default grammatical form ("base") and with the first object (suffix "").
     phrase = _Writer(lexicon, values, nouns, rng).write(phrasing, "base", "")
     assert phrase is not None, "the checks of the lexicon exclude this"
     return Caption(_vary_typing(phrase.text, lexicon, rng), {slot: values[slot] for slot in SLOTS if slot in phrase.slots})
