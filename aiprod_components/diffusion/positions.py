@@ -1,4 +1,4 @@
-"""Compute the position of each token in time and space."""
+"""Compute the position of each token in time and space, for the network's rotary position embedding."""
 
 import torch
 from einops import rearrange
@@ -9,9 +9,11 @@ from aiprod_components.values import LatentGrid, VideoShape
 
 
 def grid_positions(video: VideoShape, *, grid: LatentGrid) -> Float[Tensor, "N 3"]:
-    """Return each token's centre as (seconds, pixels down, pixels right).
+    """Return the centre of each of a video's N tokens, as (seconds, pixels from the top, pixels from the left).
 
-    The first latent frame is the first frame alone; each later one is a group of `grid.time` frames.
+    `grid` gives the VAE's compression factors. The first latent frame covers only the first video frame. Each later latent
+    frame covers a group of `grid.time` video frames.
+    For example, if `grid.time` is 8, the latent frames cover the video frames 0, 1 to 8, 9 to 16, and so on.
     """
     _, frames, height, width = grid.shape_of(video)
     index = torch.arange(frames, dtype=torch.float32)
@@ -24,15 +26,19 @@ def grid_positions(video: VideoShape, *, grid: LatentGrid) -> Float[Tensor, "N 3
 
 
 def guide_positions(guide: VideoShape, *, video: VideoShape, frame: int, grid: LatentGrid) -> Float[Tensor, "N 3"]:
-    """Return the token positions of a guide (a keyframe or a reference video) that starts at frame `frame` of `video`.
+    """Return the token positions of a guide: a keyframe or a reference video that the network sees as extra tokens.
 
-    A guide with a lower resolution is stretched to cover the whole frame.
+    The guide starts at the frame number `frame` of `video`. If the guide has a lower resolution, its positions are
+    stretched to cover the whole frame.
     """
     stretch = torch.tensor([1.0, video.height / guide.height, video.width / guide.width])
     return grid_positions(guide, grid=grid) * stretch + torch.tensor([frame / video.frame_rate, 0.0, 0.0])
 
 
 def audio_positions(count: int, *, rate: float) -> Float[Tensor, "L 3"]:
-    """Return the positions of `count` audio latents at `rate` latents per second: each centre's time, and 0 for both spatial axes."""
+    """Return the positions of `count` audio latents, of which there are `rate` per second.
+
+    Each position is (the time of the latent's centre in seconds, 0, 0).
+    """
     seconds = (torch.arange(count, dtype=torch.float32) + 0.5) / rate
     return torch.stack([seconds, torch.zeros(count), torch.zeros(count)], dim=-1)

@@ -1,7 +1,7 @@
 """Define `Architecture`, the record that connects a kind of model to its stages, pipelines and options.
 
-Each folder under `architectures/` fills in one. Records must be readable without torch, so they name their code by
-import paths, which are imported at first use.
+Each architecture under `architectures/` creates one such record. Processes that do not load torch must be able to
+read the records. So a record names its code by import paths, and that code is imported at first use.
 """
 
 from collections.abc import Callable, Mapping
@@ -16,12 +16,13 @@ from aiprod_components.plan import Plan
 if TYPE_CHECKING:
     from aiprod_components.families.training import Training
 
-F = TypeVar("F")
+F = TypeVar("F")  # an architecture's subclass of `Family`
 T = TypeVar("T")
 
-# An "arg" is a key under a family's `args` in the Serve config. These two limit the LoRA caches on the GPU and in RAM.
-LORA_BUDGET_ARGS = ("lora_gpu_bytes", "lora_host_bytes")
-ACCELERATION_ARGS = ("acceleration", "magnitudes")  # the args that configure step skipping
+# An "arg" is a key under a family's `args` in the Serve config.
+LORA_BUDGET_ARGS = ("lora_gpu_bytes", "lora_host_bytes")  # the sizes of the LoRA caches on the GPU and in RAM
+# The args that configure step skipping. `magnitudes` names a file with the calibration tables for MagCache.
+ACCELERATION_ARGS = ("acceleration", "magnitudes")
 # The args that an operator can give to any family, in addition to the options of its architecture.
 COMMON_ARGS = (
     *LORA_BUDGET_ARGS,
@@ -37,7 +38,7 @@ COMMON_ARGS = (
     *ACCELERATION_ARGS,
     "tiny_decoder",
 )
-# The pipelines of architectures that use AIPROD's own samplers, conditioning and guidance.
+# The pipelines that an architecture can offer if it uses AIPROD's samplers, conditioning and guidance, instead of a library's.
 OWN_SAMPLER_PIPELINES = (
     "ti2vid_two_stages",
     "ti2vid_one_stage",

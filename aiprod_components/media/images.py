@@ -1,6 +1,7 @@
 """Validate uploaded images, and read them as frames of a given size.
 
-The sandbox decodes the bytes (`readers/image_decoder.py`); this process sees only pixels.
+An upload may be malicious. So its bytes are decoded in the sandbox, a child process without rights, and this process
+sees only pixels. The decoding itself is in `readers/image_decoder.py`.
 """
 
 from typing import cast
@@ -19,8 +20,11 @@ PIXELS_PER_BYTE = 4  # rough compression ratio of a photo
 
 
 def as_image(given: InputImage | Input[Video]) -> InputImage:
-    """Return a call's input image. It is an upload, or a `Video` that holds an image which an earlier step has generated."""
-    image = cast(InputImage | Video, given)
+    """Return a call's input image as an `InputImage`.
+
+    The image is either an upload, or the result of an earlier step. Such a result has the type `Video`, even for an image.
+    """
+    image = cast(InputImage | Video, given)  # before a call runs, references to earlier steps are replaced by their results
     return image if isinstance(image, InputImage) else InputImage(image.data)
 
 
@@ -38,20 +42,25 @@ def check_image(data: bytes, *, field: str) -> InputImage:
 
 def image_task(data: bytes, *, field: str) -> Task:
     """Return the sandbox task that checks an uploaded image."""
-    return Task("check_image", field, data, UNREADABLE_HINT, {})
+    return Task("check_image", field, data, UNREADABLE_HINT, {})  # {}: this task takes no further arguments
 
 
 def image_from_answer(task: Task, answers: Answers) -> InputImage:
-    """Return the checked image from the sandbox's answer. Raises InvalidMediaError, also when all images together are too large."""
+    """Return the checked image from the sandbox's answer.
+
+    Raises InvalidMediaError if the image is invalid, or if all images that this sandbox has checked have too many pixels in total.
+    """
     match answers.header(task):
         case {"width": int(width), "height": int(height)} as header if 0 < width <= MAX_SIDE and 0 < height <= MAX_SIDE:
-            return InputImage(task.data, width / height, header.get("is_animated") is True)
+            aspect = width / height
+            is_animated = header.get("is_animated") is True
+            return InputImage(task.data, aspect, is_animated)
         case _:
             raise unreadable_file_error(task, "it reported an impossible size")
 
 
 def read_image(image: InputImage, *, height: int, width: int, field: str = DEFAULT_FIELD) -> UInt8[np.ndarray, "1 1 H W 3"]:
-    """Return the image upright, cropped to its middle and resized, with transparency on white."""
+    """Return the image at the given size: rotated upright, centre-cropped, and with transparent parts on a white background."""
     task = Task("read_image", field, image.data, UNREADABLE_HINT, {"height": height, "width": width})
     pixels = np.empty((height, width, 3), np.uint8)
     with read_in_sandbox([task], limits=CHECK_LIMITS) as answers:

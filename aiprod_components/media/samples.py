@@ -1,4 +1,4 @@
-"""Sample the frames that content moderation checks: the first, a given number per second, and the last."""
+"""Pick the frames of a video that content moderation checks: the first frame, `per_second` frames each second, and the last frame."""
 
 import io
 from collections.abc import Iterable, Iterator
@@ -20,19 +20,23 @@ Sampled = Iterator[tuple[float, Image.Image]]  # images, each with its time in s
 
 
 def sample_upload(upload: InputImage | Footage, *, per_second: float, seconds: float) -> Sampled:
-    """Sample an image, or the first `seconds` of footage. The sandbox decodes them. Raises InvalidMediaError."""
+    """Sample an uploaded image, or the first `seconds` of an uploaded video (`Footage`). Raises InvalidMediaError.
+
+    Uploads are decoded in the sandbox, a child process without rights.
+    """
     if isinstance(upload, InputImage):
         yield 0.0, _shrink(Image.fromarray(read_whole_image(upload)))
         return
     shape = probe_footage(upload)
-    # Spread the samples evenly from the first frame to the last: `span` is the seconds between these two, and `gaps`
-    # is one less than the number of samples.
+    # Spread the samples evenly. `span` is the time from the first sample to the last, in seconds.
+    # `gaps` is the number of intervals between samples, and `rate` is the resulting number of samples per second.
     span = max(min(seconds, shape.seconds - 1 / shape.frame_rate), 0.0)
     gaps = ceil(span * min(per_second, shape.frame_rate))
     rate = gaps / span if gaps else 1.0
     scale = min(MAX_SAMPLE_SIDE / max(shape.height, shape.width), 1.0)
     height, width = (max(round(side * scale), 1) for side in (shape.height, shape.width))
-    for number, frame in enumerate(read_footage(upload, num_frames=gaps + 1, height=height, width=width, frame_rate=rate)[0]):
+    batch = read_footage(upload, num_frames=gaps + 1, height=height, width=width, frame_rate=rate)
+    for number, frame in enumerate(batch[0]):
         yield number / rate, Image.fromarray(frame)
 
 
@@ -46,10 +50,14 @@ def sample_generated(data: bytes, media_type: str, *, per_second: float) -> Samp
 
 
 def _decode_for_sampling(data: bytes, per_second: float) -> Iterator[tuple[float, av.VideoFrame]]:
-    """Yield a video's frames with their times. For H.264, frames are not decoded if they are neither sampled nor referenced."""
+    """Yield a video's frames with their times.
+
+    To save time in H.264, a frame is skipped if it will not be sampled and no other frame needs it for decoding.
+    """
     with av.open(io.BytesIO(data), "r") as container:
         stream = container.streams.video[0]
         packets = list(container.demux(stream))
+        # The timestamps (pts) of all frames, in the order in which they are shown.
         shown = sorted(each.pts for each in packets if each.pts is not None and not each.is_discard)
         times = ((float(pts * (stream.time_base or 0)), pts) for pts in shown)
         unwanted = set(shown) - {pts for _, pts in _subsample(times, per_second)}

@@ -9,8 +9,9 @@ if TYPE_CHECKING:
     import numpy as np
     from torch import Tensor
 
-    Tones = TypeVar("Tones", np.ndarray, Tensor)
+    Tones = TypeVar("Tones", np.ndarray, Tensor)  # an array of RGB colours, with values from 0 to 255
 
+# The colours of the shapes, as RGB.
 COLOURS: dict[str, tuple[int, int, int]] = {
     "red": (220, 40, 40),
     "green": (50, 180, 60),
@@ -32,5 +33,5 @@ BACKGROUNDS: dict[str, tuple[int, int, int]] = {
 
 
 def lighter(tones: "Tones") -> "Tones":
-    """Return the lighter second tones of patterned backgrounds, given their base tones."""
+    """Return a lighter tone of each background colour. A pattern, such as stripes, alternates between the two tones."""
     return tones * 1.2 + 22

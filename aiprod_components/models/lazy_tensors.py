@@ -1,4 +1,7 @@
-"""Open a file's tensors lazily, so that only the one in use takes RAM."""
+"""Open a weights file without reading its tensors, so that they can later be loaded into RAM one at a time.
+
+Code that converts a checkpoint can slice or concatenate these lazy tensors as usual. Nothing is read until values are needed.
+"""
 
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
@@ -14,8 +17,8 @@ from aiprod_components.models.tensor_file import TensorFile
 class LazyTensor(Tensor):
     """A tensor whose values are computed only when `read` is called. Operations on it are recorded, and return lazy tensors.
 
-    `outline` is a meta tensor of the same shape and dtype. `is_stored` is true if the values come straight from the file,
-    and false if they are the result of an operation.
+    `outline` is a tensor on the meta device: it has the same shape and dtype, but no values.
+    `is_stored` is true if the values come straight from the file, and false if they are the result of an operation.
     """
 
     outline: Tensor
@@ -24,26 +27,27 @@ class LazyTensor(Tensor):
 
     @classmethod
     def __torch_function__(cls, func: Any, types: Any, args: Sequence[Any] = (), kwargs: Mapping[str, Any] | None = None) -> Any:
+        """Record the operation `func`. PyTorch calls this method for every operation on a lazy tensor."""
         name = getattr(func, "__name__", "")
         if name == "__setitem__" or (name.endswith("_") and not name.endswith("__")):
             raise RuntimeError(f"{name} would change a lazy tensor in place")
 
-        # Runs the operation with each lazy argument replaced by `take(argument)`: its meta tensor now, and its values
-        # later.
+        # Runs the operation, with each lazy argument replaced by `take(argument)`. It runs now on the meta tensors, to
+        # find the result's shape. It runs again on the real values when the result is read.
         def call(take: Callable[[LazyTensor], Tensor]) -> Any:
             named = {key: _replaced(value, take) for key, value in (kwargs or {}).items()}
             return func(*_replaced(args, take), **named)
 
-        def read(index: int | None = None) -> Tensor:
-            made = call(lambda tensor: tensor.read())
-            return made if index is None else made[index]
+        def read(index: int | None = None) -> Tensor:  # `index` selects one result of an operation that has several
+            result = call(lambda tensor: tensor.read())
+            return result if index is None else result[index]
 
-        made = call(attrgetter("outline"))
-        if isinstance(made, Tensor):
-            return _lazy(made, read)
-        if isinstance(made, tuple | list) and made and isinstance(made[0], Tensor):
-            return tuple(_lazy(each, partial(read, index)) for index, each in enumerate(made))
-        return made
+        result = call(attrgetter("outline"))
+        if isinstance(result, Tensor):
+            return _lazy(result, read)
+        if isinstance(result, tuple | list) and result and isinstance(result[0], Tensor):  # several tensors, as from `chunk`
+            return tuple(_lazy(each, partial(read, index)) for index, each in enumerate(result))
+        return result  # not a tensor, but for example a shape
 
     def load(self, dtype: torch.dtype) -> Tensor:
         """Read the values. The result of an operation is copied, since it may be a view of a larger tensor."""

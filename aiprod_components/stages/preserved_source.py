@@ -1,4 +1,7 @@
-"""Copy the parts of a source video that an edit preserves, frames and audio, over the decoded result."""
+"""Restore the unedited parts of a source video in the decoded result of an edit.
+
+An edit changes only a time span or a masked region. The other frames, pixels and audio are copied from the source.
+"""
 
 from collections.abc import Iterator
 from dataclasses import asdict, replace
@@ -26,18 +29,19 @@ def with_preserved_frames(
 ) -> Iterator[Pixels]:
     """Yield the decoded chunks of `video`, with the source's pixels copied into the preserved frames.
 
-    `start` is the index of the first chunk's first frame. With a mask, only the pixels that it does not select are copied.
+    `start` is the frame number at which the first chunk begins. If `preserved` has a mask, the region that the mask
+    selects keeps its generated pixels, and only the rest of each frame is copied.
     """
     if preserved is None:
         yield from chunks
         return
-    field = "mask" if isinstance(preserved.mask, InputImage) else "mask_video"
+    field = "mask" if isinstance(preserved.mask, InputImage) else "mask_video"  # the request field that errors name
     masks = None if preserved.mask is None else read_mask(preserved.mask, video, field=field).frames
     sources = _read_preserved(preserved, video, start=start)
     for chunk in chunks:
-        numbers = range(start, start + chunk.shape[1])
+        numbers = range(start, start + chunk.shape[1])  # the numbers of this chunk's frames in the whole video
         copied = [number for number in numbers if any(first <= number < end for first, end in preserved.spans)]
-        output = chunk.clone() if copied else chunk  # other steps may read the same decoded clip
+        output = chunk.clone() if copied else chunk  # never change `chunk` itself: other steps may read the same tensor
         for number in copied:
             frame = output[0, number - start]
             source = next(sources)
@@ -51,8 +55,10 @@ def with_preserved_frames(
 
 
 def _read_preserved(preserved: PreservedFrames, video: VideoShape, *, start: int) -> Iterator[UInt8[Tensor, "H W 3"]]:
-    """Yield the source's preserved frames from `start` on. The sandbox is started anew for each piece, because it has
-    a time limit.
+    """Yield the source's preserved frames, from the frame number `start` on.
+
+    The frames are decoded in pieces of at most READ_BYTES. Each piece gets a new sandbox (the child process that decodes
+    uploads), because a sandbox may run only for a limited time.
     """
     at_once = max(READ_BYTES // (3 * video.height * video.width), 1)
     for first, end in preserved.spans:

@@ -23,7 +23,8 @@ class ClusterDrain:
     def __init__(self, cluster: Cluster, dispatcher: DeploymentHandle) -> None:
         self._cluster = cluster
         self._dispatcher = dispatcher
-        self._thread = ThreadPoolExecutor(1, "drain")  # a call blocks for as long as the head is unreachable
+        # Calls to the head run in this one thread, not in the event loop, because they block while the head is unreachable.
+        self._thread = ThreadPoolExecutor(1, "drain")
 
     async def set_draining(self, is_draining: bool) -> None:
         """Set or clear the drain flag, which dispatchers read within seconds. Raises UnavailableError."""
@@ -35,12 +36,16 @@ class ClusterDrain:
             raise UnavailableError(f"{problem}; try again, or pause the queue instead") from error
 
     async def progress(self) -> DrainProgress:
-        """Count the cluster's jobs, once every dispatcher has seen the flag."""
+        """Return whether the cluster is draining, and how many jobs its dispatchers still hold.
+
+        The number of jobs is None until every dispatcher has seen the flag's current value. Whatever the head or
+        the dispatchers do not answer in time is None too.
+        """
         is_draining = None
         try:
             async with asyncio.timeout(PROGRESS_TIMEOUT_SECONDS):
                 is_draining = await asyncio.wrap_future(self._thread.submit(self._cluster.is_draining))
-                calls = self._dispatcher.broadcast("drain_state")
+                calls = self._dispatcher.broadcast("drain_state")  # calls this method on every dispatcher replica
                 states: list[DrainState] = await calls.results_async()
         except NO_ANSWER_ERRORS:
             return DrainProgress(is_draining)

@@ -1,4 +1,4 @@
-"""Record a dispatcher's metrics and trace spans. The dispatcher reports here what happens to its jobs."""
+"""Record a dispatcher's metrics and trace spans. The dispatcher calls a method here for each event of a job."""
 
 import time
 from collections.abc import Iterable, Sequence
@@ -19,20 +19,25 @@ from deployments.telemetry.registry import Registry
 
 
 class DispatcherTelemetry:
-    """Counts the events of the dispatcher named `owner`, and records the spans of its jobs and attempts."""
+    """Counts a dispatcher's events, and records the spans of its jobs and attempts. `owner` is the dispatcher's name."""
 
     def __init__(self, owner: str, families: Iterable[Family] = ()) -> None:
         self._registry = Registry(metric_table.DISPATCHER_METRICS, label=metric_table.DISPATCHER)
         self._owner = owner
         for family in families:
-            # Create all series with the value 0 (`first_series.py`), also for pipelines that only a later LoRA would enable.
+            # Create each Prometheus series in advance, with the value 0; `first_series.py` explains why.
+            # Take all pipelines of the architecture, because a LoRA that is added later may enable more of them.
             pipelines = family.architecture.pipelines
             self._registry.create_series(list_series(family.name, pipelines, stages_of(family)))
 
     def create_stranded_series(self, families: Iterable[str]) -> None:
-        """Create the JOBS_ENDED series of families that are not served, so that Prometheus sees it when their queued jobs fail."""
+        """Create the JOBS_ENDED series for families that this server does not serve.
+
+        Queued jobs of such a family are "stranded", and may fail. With the series in place, Prometheus counts those failures.
+        """
         for family in families:
             series = list_series(family, PIPELINES, stages=())
+            # Each series is a pair of a metric and its labels.
             self._registry.create_series(each for each in series if each[0] is metric_table.JOBS_ENDED)
 
     def figures(self) -> list[Collected]:
@@ -40,20 +45,26 @@ class DispatcherTelemetry:
         return self._registry.collect(self._owner)
 
     def claimed(self, job: Job) -> None:
-        """Record how long a job waited in the queue. The histogram gets only the first attempts of interactive jobs."""
+        """Record how long a job waited in the queue.
+
+        Every claim gets a span. The histogram WAIT_SECONDS gets only the first attempts of interactive (non-batch) jobs.
+        """
         job_spans.record_queue(job)
         if job.attempt == 1 and job.started_at is not None and job.job_class is JobClass.INTERACTIVE:
             self._registry.observe(metric_table.WAIT_SECONDS, job.started_at - job.queued_at, family=job.family)
 
     def reported(self, report: Report) -> None:
-        """Record the timings and sizes in a step's final report, even if its job has already ended."""
+        """Record a finished step's timings and sizes, even if its job has already ended.
+
+        A `Report` is a replica's progress message. Only a step's last report has a receipt, and the others are ignored.
+        """
         receipt = report.receipt
         if receipt is None:
             return
         labels = {"family": report.job.family, "stage": report.stage}
         self._registry.observe(metric_table.STAGE_SECONDS, receipt["run_seconds"], **labels)
         self._registry.observe(metric_table.HOST_SECONDS, receipt.get("host_seconds", 0.0), **labels)
-        # Only interactive calls: an alert reads this metric, and the calls of batch jobs are meant to wait.
+        # Record the wait only for interactive jobs. An alert watches this metric, and batch jobs are meant to wait.
         if report.job.priority.job_class is JobClass.INTERACTIVE:
             self._registry.observe(metric_table.STAGE_WAIT, receipt["queued_seconds"], **labels)
         self._registry.add(metric_table.GPU_SECONDS, receipt["run_seconds"] * receipt["gpus"], **labels)

@@ -1,14 +1,19 @@
 """Route a call to one of a stage's replicas: an idle one, or else the one with the least work left.
 
-Serve runs a copy of this router in each caller, such as a dispatcher. Each copy tracks the replicas' loads from
-three sources: its own calls, the stats that replicas publish through Serve's controller, and asking the best
-candidates for their number of calls.
-Only the published stats need Ray's head, and no further actor takes part.
-The replicas are divided among the callers, and each caller prefers its own, so that two callers rarely pick the
-same idle replica.
+Serve runs a copy of this router in each caller, such as a dispatcher. Each copy estimates the replicas' loads from
+three sources:
 
-Serve's controller imports this module: keep its imports small.
-Serve's `CapacityQueueRouter` would need an actor for each deployment, and knows neither remaining work nor LoRAs.
+1. The calls that this caller has sent.
+2. The stats that replicas publish through Serve's controller. Only this source needs Ray's head.
+3. Probes: the router asks the most promising replicas how many calls they have.
+
+Two callers should rarely pick the same idle replica. So the replicas are divided among the callers, and each caller
+prefers the replicas that are assigned to it.
+
+Serve's own `CapacityQueueRouter` is not used, because it considers neither remaining work nor LoRAs. It also needs an
+extra actor for each deployment, whereas this router needs none.
+
+Serve's controller imports this module, so keep its imports small.
 """
 
 import asyncio
@@ -26,11 +31,11 @@ from ray.serve.request_router import FIFOMixin, PendingRequest, ReplicaID, Reque
 from deployments.head.own_replica import replica_rank
 from deployments.scheduling.routing import Demand, Load, divide_replicas, routing_key
 
-MAX_PARALLEL_PROBES = 8  # how many of the best candidates are asked for their number of calls in parallel
-FRESH_SECONDS = 0.25  # how long a busy replica's reported load is trusted
-ANSWER_SECONDS = 1.0  # timeout for a replica to report its number of calls
-UNRESPONSIVE_SECONDS = 10.0  # how long a replica that did not respond is ranked last
-ARRIVAL_SECONDS = 5.0  # a call that its replica has not confirmed after this long counts as cancelled
+MAX_PARALLEL_PROBES = 8  # how many of the most promising replicas are probed at the same time
+FRESH_SECONDS = 0.25  # a busy replica is not probed again if its last probe is more recent than this
+ANSWER_SECONDS = 1.0  # the timeout of a probe
+UNRESPONSIVE_SECONDS = 10.0  # how long a replica is avoided after it did not respond to a probe
+ARRIVAL_SECONDS = 5.0  # if a replica has neither accepted nor refused a call after this long, the call counts as cancelled
 YIELD_SECONDS = 0.05  # how long a call waits before it takes an idle replica that is assigned to another caller
 
 
@@ -41,9 +46,9 @@ class _ReplicaState:
     replica: RunningReplica
     load: Load = field(default_factory=Load)  # the caller's current estimate
     published: dict[str, Any] = field(default_factory=dict[str, Any])  # the replica's last published routing stats
-    asked_at: float = -math.inf  # when it was last asked for its number of calls
-    silent_until: float = -math.inf  # it did not respond, and is avoided until this time
-    # Send times of the calls that it has not accepted or refused yet.
+    asked_at: float = -math.inf  # when the replica was last probed
+    silent_until: float = -math.inf  # after an unanswered probe, the replica is avoided until this time
+    # The times at which this caller sent the calls that the replica has not accepted or refused yet.
     unconfirmed: deque[float] = field(default_factory=deque[float])
 
     @property
@@ -61,9 +66,9 @@ class _ReplicaState:
         return len(self.unconfirmed)
 
     async def ask(self, *, cost: float) -> None:
-        """Ask the replica for its number of calls, and update `load`.
+        """Probe the replica for its number of calls, and update `load`.
 
-        Each call that this caller did not know of counts as `cost`.
+        The replica may have calls that this caller did not know of. Each of them is assumed to cost `cost`.
         """
         on_their_way = self.count_unconfirmed()
         try:

@@ -1,11 +1,13 @@
 """Create jobs: at most one for each idempotency key, and only within the limits of the queue and the tenant.
 
-Each creation first locks its tenant's row, and locks nothing that another tenant needs. Because of that lock, the
-tenant's limits are exact, no idempotency key is used twice, and the tenant's jobs commit in the order of their creation times.
+Creating a job first locks the tenant's row, and locks nothing that another tenant needs. That lock ensures three things:
+- The tenant's limits are exact.
+- No idempotency key is used twice.
+- The tenant's jobs are committed in the order of their creation times.
 
-Counting a tenant's live (queued or running) jobs is slow. So `tenants.live_bound` stores an upper bound of that number,
-and the count is skipped while the bound is below the tenant's limit. Each creation raises the bound by one, and each
-count resets it to the true number.
+A tenant may have only a limited number of queued jobs, but counting them is slow. So the column `tenants.live_bound`
+stores an upper bound of the tenant's live (queued or running) jobs. While that bound is within the limit, the count is
+skipped. Each new job raises the bound by one, and each count resets the bound to the true number.
 
 The jobs of batches are exempt from the queue's limits. They do count towards the tenant's daily cost quota.
 """
@@ -30,29 +32,37 @@ from deployments.jobs.transitions import JOB_COLUMNS
 from deployments.scheduling.job_priority import JobClass
 
 QUOTA_HOURS = 24  # the period that a quota covers
-QUOTA_RETRY_SECONDS = 120  # sent when the quota is used up: the API's max `Retry-After`, though the wait may be hours
-# After counting the queued jobs, a process may fill this fraction of the free capacity, within this time, without counting again.
+# The `Retry-After` that a client gets when its quota is used up. This is the most that the API sends; the real wait may be hours.
+QUOTA_RETRY_SECONDS = 120
+# After a process has counted all queued jobs, it may fill UNCOUNTED_FRACTION of the queue's free places without counting
+# again. That allowance expires after UNCOUNTED_SECONDS.
 UNCOUNTED_FRACTION = 0.01
 UNCOUNTED_SECONDS = 10.0
-# The columns of a new job's row that do not come from its request.
+# The initial values of the columns of a job's row that do not come from its request. `tables.py` defines the columns.
 INITIAL_VALUES: dict[str, Any] = {"status": QUEUED, "attempt": 0, "lost": 0, "begun": False, "progress": {}, "stages": [], "version": 1}
 
-# Lock the tenant's row as `lock_tenant` does, raise its `live_bound`, and return the creation time and the tenant's limits.
+# The SQL statements. Each `bindparam` is a placeholder that is filled in when the statement runs.
+
+# Lock the tenant's row by writing the new job's creation time (`NEXT_TIME`) into it, and add one to its `live_bound`.
+# Return that time, the bound and the tenant's limits. The row is created if it is missing.
 ADD_TO_TENANT = Upsert(
     tenants,
     lambda new: {**NEXT_TIME, "live_bound": tenants.c.live_bound + 1},
     returning=(tenants.c.last_created_at, tenants.c.live_bound, tenants.c.max_queued, tenants.c.max_cost_per_day),
     last_created_at=Clock(),
 )
-# Count interactive jobs, those that belong to no batch: all tenants' queued jobs, and one tenant's queued and claimed jobs.
+# Count interactive jobs, which are the jobs that belong to no batch. COUNT_ALL counts the queued jobs of all tenants.
+# COUNT_OF_TENANT gives two numbers for one tenant: its queued jobs, and its claimed (running) jobs.
 _count = select(func.count()).select_from(jobs).where(is_interactive)
 _count_own = _count.where(jobs.c.tenant == bindparam("of_tenant"))
 COUNT_ALL = _count.where(is_queued)
 COUNT_OF_TENANT = select(_count_own.where(is_queued).scalar_subquery(), _count_own.where(is_claimed).scalar_subquery())
+# Set a tenant's `live_bound`. The caller passes the new value when it runs the statement.
 SET_BOUND = update(tenants).where(tenants.c.tenant == bindparam("of_tenant"))
 # The job with an idempotency key.
 BY_KEY = select(*JOB_COLUMNS).where(jobs.c.tenant == bindparam("tenant"), jobs.c.idempotency_key == bindparam("key"))
-# The table `spending` has each tenant's cost per hour. Add to an hour's cost, delete the old hours, and sum the recent ones.
+# The table `spending` has each tenant's cost per hour. Add to an hour's cost, delete the old hours, and sum the recent hours.
+# The parameter `until` is the last hour that is too old to count.
 ADD_SPENDING = Upsert(spending, lambda new: {"cost": spending.c.cost + new.cost}, returning=(spending.c.cost,))
 _own = spending.c.tenant == bindparam("tenant")
 DELETE_OLD_SPENDING = delete(spending).where(_own, spending.c.hour <= bindparam("until"))
@@ -63,10 +73,11 @@ ADD_JOB = insert(jobs).returning(*JOB_COLUMNS)
 
 
 class QueueCapacity:
-    """Enforces the limit on the queued jobs of all tenants together. Each process has one, and takes no database lock.
+    """Enforces the limit on the queued jobs of all tenants together.
 
-    So the limit is approximate. The queue can exceed it by UNCOUNTED_FRACTION for each process, and by the jobs that are
-    being committed during a count, which is at most one for each other tenant.
+    Each process has its own instance, which takes no database lock. So the limit is approximate, for two reasons:
+    - Each process may exceed the limit by UNCOUNTED_FRACTION.
+    - A count misses the jobs that are being committed at that moment, at most one for each other tenant.
     """
 
     def __init__(self, limit: int) -> None:

@@ -1,4 +1,7 @@
-"""Store the metadata of tenants' files: batch inputs, batch outputs and uploaded media. Their content is in the artifact store."""
+"""Store the database records of tenants' files: batch inputs, batch outputs and uploaded media.
+
+The files' content is not in the database, but in the artifact store.
+"""
 
 import secrets
 from collections.abc import Collection
@@ -15,14 +18,15 @@ from deployments.jobs.pages import read_page
 from deployments.jobs.tables import batches, files, is_unfinished_batch
 from deployments.jobs.tenants import lock_tenant
 
-# The values of `purpose` for a batch's input and output files. Any other value means media.
+# The values of a file's `purpose` for a batch's input and output. A file with any other purpose is an image, a video or audio.
 INPUT = "batch"
 OUTPUT = "batch_output"
 MAX_FILES = 10_000  # per tenant
-# In seconds: the longest expiry that a client may ask for, and how long a batch is stored if its results expire.
+# 30 days in seconds. This is the longest lifetime that a client may ask for.
+# It is also how long the record of an ended batch is kept, unless the batch's results never expire.
 MONTH = 30 * 86_400
-# The lifetime, in seconds, of a file that never expires. The tables need an expiry for every file, and
-# the column for the lifetime of a batch's results has only 32 bits.
+# The lifetime, in seconds, that stands for "never expires", because the tables need an expiry time for every file.
+# It is only 50 years because the column that stores the lifetime of a batch's results has 32 bits.
 FOREVER = 50 * 365 * 86_400
 
 # True for a file that is the input of an unfinished batch.
@@ -43,13 +47,14 @@ class NewFile:
 
 @dataclass(frozen=True)
 class File(NewFile):
-    """A file's row."""
+    """A stored file's row in the database, with its times."""
 
     created_at: float
     expires_at: float
 
     @property
     def expires(self) -> bool:
+        """Whether the file has a limited lifetime."""
         return round(self.expires_at - self.created_at) != FOREVER
 
 

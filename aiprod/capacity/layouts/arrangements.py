@@ -1,12 +1,14 @@
-"""Generate the assignments of stage processes to GPUs ("arrangements") that the planner compares.
+"""Generate candidate ways to place stages on GPUs ("arrangements"), which the planner then compares.
 
-An arrangement is a list of `Assignment`s: each says how many GPUs of one `GPUSupply` (a user's pool) run which processes.
-The ideal is to run every process on every GPU: then no GPU is idle, however long each stage takes. Where memory
-forbids that, there are two strategies:
+A `Process` is a replica process that serves one or more stages. A `GPUSupply` is one of the user's pools of GPUs.
+An arrangement is a list of `Assignment`s. Each says which processes run on how many GPUs of one supply.
 
-1. Some processes ("riders") go on every GPU that has memory for them. The other processes are packed into groups, and each
-   group gets GPUs in proportion to its work.
-2. The samplers (the denoising stages) divide all GPUs among them, and the other stages use the memory left beside them.
+The ideal is to run every process on every GPU: then no GPU is idle, however long each stage takes. If GPU memory is
+too small for that, there are two strategies:
+
+1. Some processes are chosen as "riders", which are added to every GPU that has memory for them. The other processes are
+   packed into groups that fit on one GPU. Each group gets a number of GPUs in proportion to its work.
+2. All GPUs are divided among the samplers (the denoising stages). The other stages use the memory that is left on those GPUs.
 """
 
 import math
@@ -22,10 +24,12 @@ from aiprod.capacity.layouts.throughput import MIN_SECONDS, Assignment, GPUSuppl
 Group = tuple[Process, ...]  # processes that share a GPU
 PlacementRule = Callable[[Group, GPUSupply], bool]  # whether a group may run on this kind of GPU
 
-# A stage counts as light if each replica is busy for at most this fraction of the time. A busier replica on a
-# shared GPU would make calls queue.
+# The planner removes surplus replicas of a stage, within two limits.
+# First, the stage must stay "light": each remaining replica is busy for at most this fraction of the time.
+# On a shared GPU, calls would have to queue for a busier replica.
 MAX_LIGHT_UTILIZATION = 0.25
-MAX_SLOWDOWN = 1.002  # removing replicas of light stages may lengthen the time per video by at most this factor
+# Second, the time per video may grow by at most this factor.
+MAX_SLOWDOWN = 1.002
 
 
 def arrangements(processes: Sequence[Process], supplies: Sequence[GPUSupply]) -> Iterator[list[Assignment]]:
@@ -36,7 +40,7 @@ def arrangements(processes: Sequence[Process], supplies: Sequence[GPUSupply]) ->
         return fit_together(group, supply.gpu_kind)
 
     def fits_with_samplers_on_fastest(group: Group, supply: GPUSupply) -> bool:
-        """Return whether a group fits, and keeps samplers off all but the fastest GPUs."""
+        """Return whether a group fits. A group with a sampler is allowed only on the fastest GPUs."""
         is_slow = supply.speed < by_speed[0].speed
         return fits(group, supply) and not (is_slow and any(each.is_sampler for each in group))
 
@@ -44,11 +48,14 @@ def arrangements(processes: Sequence[Process], supplies: Sequence[GPUSupply]) ->
     for count in range(1, len(by_speed) + 1):
         used = by_speed[:count]
         rules = (fits, fits_with_samplers_on_fastest) if count > 1 else (fits,)
+        # A division is a pair (riders, groups). `dict.fromkeys` removes duplicates and keeps the order.
         divisions = dict.fromkeys(each for supply in used for each in _divisions(processes, supply.gpu_kind))
         for (riders, groups), allows in product(divisions, rules):
-            assignments = _with_riders(apportion(groups, used, allows), riders, allows)
-            if {each for assignment in assignments for each in assignment.processes} == set(processes):
-                yield _with_pools(assignments)
+            without_riders = apportion(groups, used, allows)  # gives each group its GPUs
+            assignments = _with_riders(without_riders, riders, allows)
+            placed = {each for assignment in assignments for each in assignment.processes}
+            if placed == set(processes):
+                yield _with_pools(assignments)  # names the node pool of each assignment
     # Strategy 2, on the fastest pool only.
     if assignments := _beside_samplers(processes, by_speed[0], fits):
         yield assignments
@@ -57,8 +64,8 @@ def arrangements(processes: Sequence[Process], supplies: Sequence[GPUSupply]) ->
 def _beside_samplers(processes: Sequence[Process], supply: GPUSupply, allows: PlacementRule) -> list[Assignment]:
     """Give every GPU one sampler, plus one group of the other stages that fits beside the largest sampler.
 
-    Each group gets its own planned pool. Autoscaling may move a GPU of any such pool to another sampler, so every
-    pair of sampler and group gets an `Assignment`, even if its count is 0.
+    The GPUs of each group become a separate node pool in the layout. Autoscaling may later give a GPU of such a pool to
+    another sampler. So every pair of sampler and group gets an `Assignment`, even if it starts with 0 GPUs.
     """
     busiest = sorted(processes, key=lambda each: -each.work)
     samplers = [each for each in busiest if each.is_sampler]

@@ -1,9 +1,12 @@
 """Estimate how long sampling and decoding take on several GPUs (ranks), including the communication between them.
 
-With sequence parallelism, ranks exchange queries, keys and values before each self-attention, and its result after it.
-A "pass" is one forward pass of the transformer. A "vote" is a small collective on the CPUs, by which all ranks
-agree that none has failed and that they can go on.
-benchmarks/gpu-times.md, "Several GPUs for one video", has the sources of the constants.
+With sequence parallelism, the ranks exchange queries, keys and values before each self-attention, and exchange the
+attention's output afterwards. Each exchange is a collective (an operation in which all ranks take part).
+
+A "pass" is one forward pass of the transformer. A "vote" is a small collective on the CPUs, in which the ranks confirm
+that none of them has failed, so that all can go on.
+
+The section "Several GPUs for one video" of benchmarks/gpu-times.md gives the sources of the constants.
 """
 
 import math
@@ -22,23 +25,27 @@ from aiprod_components.values import VideoShape
 TYPICAL_STAGE = "denoiser"  # the stage whose transformer is taken as typical for all sampling stages
 MAX_RANKS = 8  # GPUs in a typical machine
 TENSORS_PER_ATTENTION = 4  # tensors exchanged per self-attention: queries, keys, values and the result
-COLLECTIVES_PER_ATTENTION = 2  # collectives per self-attention; audio-to-video attention needs the same number again
-ACCESSES_PER_BYTE = 4  # GPU memory accesses per exchanged byte: a read and a write to pack it for sending, and again to reorder it
-GRAPH_ACCESSES_PER_BYTE = 2  # further accesses with CUDA graphs, to copy that byte into the graph's fixed buffer
+COLLECTIVES_PER_ATTENTION = 2  # one before and one after a self-attention; attention from audio to video needs two more
+# Each exchanged byte is read and written in GPU memory twice: to pack it for sending, and to reorder it on arrival.
+ACCESSES_PER_BYTE = 4
+GRAPH_ACCESSES_PER_BYTE = 2  # with CUDA graphs, one more read and write copy the byte into the graph's fixed buffer
 LINK_EFFICIENCY = 0.8  # fraction of NVLink's bandwidth that collectives reach
-VOTE_SECONDS = 225e-6  # CPU time of a vote; each doubling of the ranks adds this time once more
+VOTE_SECONDS = 225e-6  # the CPU time of a vote is VOTE_SECONDS * (1 + log2(ranks))
 STEP_VOTES = 4  # votes per sampler step; each pass adds one more
 PARALLEL_GUIDANCE_VOTES = 3  # further votes per step when each half of the ranks runs one guidance pass
 STEP_DISPATCH_SECONDS = 5e-3  # assumed time to send a step to the ranks and collect its result
-TILED_DECODE_FACTOR = 1.5  # assumed total work of a multi-GPU decode relative to one GPU: tiles overlap, and do not divide evenly
+# The assumed factor by which a decode on several GPUs does more work in total than on one GPU. The tiles overlap, and
+# do not divide evenly among the GPUs.
+TILED_DECODE_FACTOR = 1.5
 
 
 @dataclass(frozen=True)
 class Transformer:
     """Holds the sizes that decide a transformer's sequence-parallel traffic.
 
-    `token_bytes` is the size of one token's query, key or value in self-attention.
-    If audio attends to video, ranks also exchange a key and a value of `audio_bytes` each for every video token.
+    `token_bytes` is the size of one token's query in self-attention. Its key and its value have the same size.
+    If audio attends to video, the ranks also exchange one more key and value for every video token. `audio_bytes` is the
+    size of each of those two, and 0 for a model without such attention.
     """
 
     blocks: int

@@ -1,4 +1,4 @@
-"""Define the context that each GPU check receives, and the error by which a check is skipped."""
+"""Define the context that each check of `aiprod doctor --gpu` receives, and the error that a check raises to be skipped."""
 
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -23,8 +23,9 @@ class CheckContext:
 
     @property
     def is_large(self) -> bool:
-        """Whether to use large tensors. A device without CUDA gets small tensors, and a single timed run."""
+        """Whether checks should use large tensors. Without CUDA they use small tensors, and time only a single run."""
         return self.device.type == "cuda"
 
     def random(self, *shape: int, dtype: torch.dtype = torch.bfloat16) -> Tensor:
+        """Return normally distributed values on the device. The seed is fixed, so equal shapes get equal values."""
         return torch.randn(shape, generator=torch.Generator().manual_seed(0)).to(self.device, dtype)

@@ -1,4 +1,7 @@
-"""Time each kernel of a step with torch's profiler. On a CPU, torch's operators count as kernels."""
+"""Time the GPU kernels of a plan's step with torch's profiler, for `aiprod doctor --gpu`.
+
+On a CPU, torch's operators are timed instead of kernels.
+"""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -24,13 +27,13 @@ class KernelTime:
 
 @contextmanager
 def timing_kernels(device: torch.device) -> Iterator[list[KernelTime]]:
-    """Profile the block. The yielded list is filled when the block ends, with the slowest kernel first."""
+    """Profile the `with` block. The yielded list is filled when the block ends, with the longest total time first."""
     is_cuda = device.type == "cuda"
     times: list[KernelTime] = []
     with profile(activities=[ProfilerActivity.CUDA if is_cuda else ProfilerActivity.CPU]) as profiler:
         yield times
     for event in profiler.key_averages():
-        if is_cuda and event.device_type != DeviceType.CUDA:  # the host's calls to the driver
+        if is_cuda and event.device_type != DeviceType.CUDA:  # skip the CPU's calls to the CUDA driver, which are not kernels
             continue
         microseconds = event.self_device_time_total if is_cuda else event.self_cpu_time_total
         times.append(KernelTime(event.key[:MAX_NAME_LENGTH], event.count, rounded(microseconds / 1e6)))

@@ -1,4 +1,4 @@
-"""Check the model of `aiprod doctor --gpu --model`, with its real weights and at full size.
+"""Run the checks of `aiprod doctor --gpu --model`, which measure a model with its real weights and at full size.
 
 The model's stages share one GPU, as they do when a server runs them in one process. They stay loaded from one check to the next.
 The "cold" video is the first one after loading, and the "warm" video a later one.
@@ -35,17 +35,19 @@ from aiprod_components.stages.vae_memory import budget_of_replica, total_memory
 
 T = TypeVar("T")
 
-OTHER_PROMPT = "a big red ball bounces on a navy background"  # differs from the cold video's prompt, so no cache has it
-LONGER_PROMPT = f"{OTHER_PROMPT}, while the camera slowly moves closer and the light fades"
+OTHER_PROMPT = "a big red ball bounces on a navy background"  # for the warm video; a new prompt, so that no cached result is reused
+LONGER_PROMPT = f"{OTHER_PROMPT}, while the camera slowly moves closer and the light fades"  # to time a new prompt length
 LISTED_KERNELS = 16  # kernels per step in the JSON report
 SHOWN_KERNELS = 3  # kernels per step in the printed summary
 SHOWN_NAME_LENGTH = 90  # characters printed of a kernel's name
-MIN_PSNR = 20.0  # dB against the reference frames; a wrong kernel scores lower
-MIN_DEVIATION = 10.0  # standard deviation of the pixels (0 to 255); flatter frames would match even with a wrong kernel
+# One check compares the model's frames with those that it makes without optimized kernels (the option `reference`).
+MIN_PSNR = 20.0  # in dB; a lower PSNR indicates a faulty kernel
+# The min standard deviation of the pixels (0 to 255) for that comparison. Flatter frames would match even with a faulty kernel.
+MIN_DEVIATION = 10.0
 
 
 class ModelChecks:
-    """Runs the checks of one model on one GPU. `table` returns the checks by name."""
+    """Runs the checks of one model on one GPU. The method `table` returns the checks, by name."""
 
     def __init__(self, model: NamedModel) -> None:
         self._model = model

@@ -1,4 +1,7 @@
-"""Read manifests from a kustomize folder, a file or stdin, and sort them so that they can be created in order."""
+"""Read Kubernetes manifests from a kustomize folder, a file or stdin.
+
+The manifests are sorted into an order in which they can be created: namespaces first, and RayServices last.
+"""
 
 import math
 import shutil
@@ -36,12 +39,15 @@ class Manifest:
         return f"{resource}/{self.name}"
 
     def needed_secrets(self) -> Iterator[tuple[str, str | None]]:
-        """Yield (name, key) for each Secret that a pod needs in order to start. The key is None if the whole Secret is referenced."""
-        # `_nested_mappings` yields every nested mapping, with the key under which it stands.
+        """Yield (name, key) for each Secret that this object's pods need in order to start.
+
+        The key is None if a pod refers to the whole Secret.
+        """
+        # Each `location` is a pair (key, dict) from anywhere in the body, such as ("secretKeyRef", {"name": …}).
         for location in _nested_mappings(self.body):
             match location:
                 case (_, {"optional": True}) | ("envFrom", {"secretRef": {"optional": True}}):
-                    pass
+                    pass  # a pod also starts without an optional Secret
                 case ("secretKeyRef", {"name": str(name), "key": str(key)}):
                     yield name, key
                 case ("secret", {"secretName": str(name)}) | ("envFrom", {"secretRef": {"name": str(name)}}):
@@ -55,8 +61,11 @@ class Manifest:
 
 
 def references(node: Any, kind: str, location: str = "") -> Iterator[tuple[str, Object]]:
-    """Yield each environment variable reference to a `kind` (ConfigMap or Secret) inside `node`, with its JSON pointer."""
-    prefix = kind[0].lower() + kind[1:]
+    """Yield each place inside `node` where environment variables refer to a `kind` of object: "ConfigMap" or "Secret".
+
+    Each result is the reference's path (a JSON pointer) and the reference itself. `location` is the path of `node`.
+    """
+    prefix = kind[0].lower() + kind[1:]  # as in the keys `configMapRef` and `secretKeyRef`
     if isinstance(node, dict) and location.endswith((f"/{prefix}Ref", f"/{prefix}KeyRef")) and "name" in node:
         yield location, node
     elif isinstance(node, dict | list):

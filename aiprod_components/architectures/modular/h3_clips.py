@@ -1,7 +1,7 @@
-"""Encode a reference video to MiniMax-H3's latents clip by clip, to save memory.
+"""Encode a reference video to the latents of the model MiniMax-H3, in short clips of frames, to save memory.
 
-Diffusers' own pipeline step ("block") for references holds the whole video in FP32, up to 4.3 GB, and makes copies of
-it.
+This replaces the step ("block") of diffusers' pipeline that encodes references. That block holds the whole video in FP32,
+which takes up to 4.3 GB, and also makes copies of it.
 """
 
 import copy
@@ -21,16 +21,16 @@ from torch import Tensor
 def encode_reference(pipeline: Any, frames: UInt8[np.ndarray, "T H W 3"], *, watch: Callable[[], None]) -> Float[Tensor, "1 C t h w"]:
     """Encode a reference video to the same latents as diffusers' block does.
 
-    H3 encodes only certain lengths. A video of another length is padded by repeating its last frame, whereas diffusers
-    cuts it. `watch` is called after each clip, and may raise to stop the work.
+    H3 encodes only certain lengths. This function pads a video of another length by repeating its last frame, whereas
+    diffusers shortens the video. `watch` is called after each clip, and may raise an error to stop the work.
     """
     config = pipeline.vae.config
-    # A valid length consists of whole clips and a fixed number of extra frames.
+    # A valid length consists of whole clips and a fixed number of extra frames: by default, 17 * n + 5 frames.
     clip_frames = pipeline.vae_frames_per_chunk
-    extra_frames = pipeline.vae_latents_per_chunk
+    extra_frames = pipeline.vae_latents_per_chunk  # despite its name, diffusers also uses this value as a number of frames
     clip_count = max(math.ceil((len(frames) - extra_frames) / clip_frames), 1)
     padded_length = clip_count * clip_frames + extra_frames
-    frame_numbers = torch.arange(padded_length).clamp(max=len(frames) - 1)
+    frame_numbers = torch.arange(padded_length).clamp(max=len(frames) - 1)  # the padding repeats the last frame's number
     # The VAE drops the last `token_drop` latents of whatever it encodes. That must happen once, at the end of the
     # video, so encode the clips with a copy that drops none. The copy shares the weights.
     vae = copy.copy(pipeline.vae)

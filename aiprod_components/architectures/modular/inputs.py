@@ -16,7 +16,7 @@ from torch import Tensor
 
 from aiprod_components.calls import Sample
 
-Values = dict[str, Any]  # inputs and outputs of blocks, by the names that they declare
+Values = dict[str, Any]  # the inputs or outputs of blocks, under the names that the blocks declare for them
 
 
 @dataclass(frozen=True)
@@ -31,9 +31,12 @@ class DecodedVideo:
 class DecodedMedia:
     """A request's decoded media.
 
-    The first and last frame have the output video's size, and reference images their own. Reference videos and audio
-    are sized as `references.py` computes. The text encoder uses only some frames of a video, and no audio. So in its
-    copy, the other frames are black and audio is empty.
+    - `first` and `last` are the given first and last frame. They have the size of the output video.
+    - `references` are the reference images, each at its own size.
+    - `videos` and `sounds` are the reference videos and audio. `references.py` decides their sizes and lengths.
+
+    The text encoder uses only some frames of a video, and no audio. So when the media are decoded for that stage, the
+    unused frames are black and the audio has no samples.
     """
 
     first: Image | None = None
@@ -45,7 +48,7 @@ class DecodedMedia:
 
 @runtime_checkable
 class Blocks(Protocol):
-    """The blocks of a stage, and the pipeline that has its networks."""
+    """The blocks that one stage runs. `pipeline` is the diffusers pipeline that holds the networks for these blocks."""
 
     pipeline: Any
 

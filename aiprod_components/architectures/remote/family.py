@@ -20,14 +20,15 @@ VALID_VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")  # a valid name of an env
 DEFAULT_VIDEO = VideoShape(81, 480, 832, 16.0)  # the default frames, height, width and frame rate, if the config has no `defaults`
 # Generous limits, so that a typo in a request cannot cost hours. Each server refuses by itself what its model cannot make.
 LIMITS = Limits(max_frames=3600, min_side=64, max_side=4096, max_pixels=4096 * 2304, max_steps=200, max_prompt_bytes=20_000)
-# For each optional request field, the field in which the server receives it. If the config's `dialect` omits the
-# server's field, a request that sets the request field is refused, rather than having it silently ignored.
+# Maps optional fields of AIPROD's request to the fields in which the remote server receives them.
+# The option `dialect` can say that a server does not take one of these fields. A request that needs that field is then
+# refused, so that its value is not silently ignored.
 SERVER_FIELDS = {
     "negative_prompt": "negative_prompt",
     "num_inference_steps": "num_inference_steps",
     "guidance_scale": "guidance_scale",
     "image": IMAGE_FIELD,
-    "first_frame_model": IMAGE_FIELD,
+    "first_frame_model": IMAGE_FIELD,  # another model generates the first frame, which is then sent like `image`
 }
 
 
@@ -39,17 +40,20 @@ class RemoteFamily(Family):
 
     options: RemoteOptions
     servers: tuple[str, ...]
-    engine: Engine
-    dialect: Dialect
+    engine: Engine  # the kind of server software
+    dialect: Dialect  # changes to the requests, for a model that expects other fields than usual
 
     @property
     def hub_name(self) -> str | None:
-        """The model's name on its server, unless that is a file path."""
+        """The name under which the remote server knows the model, or None if that name is missing or is a file path."""
         model = self.options.model
         return model if model and not model.startswith("/") else None
 
     def truncation(self, text: str) -> str | None:
-        """Return a warning if the server may truncate a prompt. Its tokenizer is unknown, and its answer does not tell."""
+        """Return a warning if the server may truncate the prompt `text`.
+
+        This is a guess from the prompt's bytes: the server's tokenizer is unknown, and its response does not report truncation.
+        """
         size = len(text.encode())
         if size <= self.options.prompt_bytes:
             return None

@@ -1,7 +1,8 @@
-"""Open uploaded videos with limits, and measure their size, length and frame rate by their packets.
+"""Open an uploaded video safely, check it against the limits for uploads, and measure its size, length and frame rate.
 
-This runs in the sandbox, so it imports neither torch nor NumPy.
-Files are read from memory, by FFmpeg's demuxer for mp4 or for Matroska only. Nothing that a file refers to is opened.
+This runs in the sandbox (a child process without rights), so it imports neither torch nor NumPy.
+The video is read from memory, and only with FFmpeg's demuxers for mp4 and Matroska. If the video refers to other
+files or URLs, these are never opened.
 """
 
 import io
@@ -42,36 +43,42 @@ ACCEPTED_VIDEO = "an mp4, mov or webm"  # the accepted formats, as error message
 CODECS = {"h264": "H.264", "hevc": "H.265", "vp8": "VP8", "vp9": "VP9", "av1": "AV1"}
 DECODERS = (*CODECS, "libdav1d")  # libdav1d decodes AV1
 ALPHA_DECODERS = {"vp8": "libvpx", "vp9": "libvpx-vp9"}  # decoders for transparent videos: FFmpeg's built-in ones ignore alpha
-# The limits on uploads are high enough for every video that the served models make.
+# The limits on uploads. They are high enough that any video that a served model has made can be uploaded again.
 MAX_BYTES = 500_000_000  # a minute at 66 Mbit a second
-MAX_SECONDS = 600  # models make up to 481 frames at one a second
+MAX_SECONDS = 600  # the longest generated video has 481 frames at 1 frame per second
 MAX_RATE = 240  # frames per second
 MAX_FRAMES = 60 * MAX_RATE
 MAX_DECODED_PIXELS = 60 * 120 * 4096 * 2304  # pixels in all frames: a minute of 4K at 120 frames a second
 MAX_PACKETS = 4 * MAX_FRAMES  # of all streams together
 MAX_STREAMS = 50  # cameras write ten at most
-MAX_INDEX_ENTRIES = 60 * 48_000  # in an mp4's index; uncompressed audio has one for each sample
+# An mp4's index lists the pieces of each stream. Uncompressed audio has an entry for every sample: this is a minute at 48 kHz.
+MAX_INDEX_ENTRIES = 60 * 48_000
 END_SLACK_SECONDS = 0.5  # seconds by which a Matroska header may overstate the length
-IO_SECONDS = 10  # timeout of one read by FFmpeg, which takes milliseconds; a last resort if the limits above do not stop a file
+# The timeout of one read by FFmpeg. A read normally takes milliseconds, so this only stops a file that passes all other limits.
+IO_SECONDS = 10
 # Titles are often not in UTF-8. PyAV 18 fails on them without this argument, which later versions neither need nor take.
 LENIENT_METADATA_OPTIONS: dict[str, Any] = {"metadata_errors": "replace"} if av.__version__.startswith("18.") else {}
 
-# An mp4 or mov starts with the size of its first box, then its type. A Matroska file (webm) starts with a magic number.
+# An mp4 or mov consists of "boxes", each of which starts with its size (4 bytes) and its type.
+# A Matroska file (webm) starts with a magic number.
 MP4_START = re.compile(rb".{4}(?:ftyp|moov|mdat|free|skip|wide)", re.DOTALL)
 MATROSKA_START = b"\x1aE\xdf\xa3"
 DEMUXERS = ("mov", "matroska")  # names of FFmpeg's demuxers
-# Matches the mp4 boxes that state the number of entries in the index (`all` for the file, `run` for one fragment),
-# and a compressed header, which would hide that number.
+# Matches the mp4 boxes that state how many entries the index has. The group `all` captures the number for the whole
+# file, and `run` the number for one fragment. `hidden` matches a compressed header, in which the number cannot be seen.
 INDEX_ENTRY_COUNTS = re.compile(rb"st(?:sz|z2).{8}(?P<all>.{4})|trun.{4}(?P<run>.{4})|(?P<hidden>cmvd)", re.DOTALL)
 
 
 def measure_video(data: bytes, *, field: str) -> FootageShape:
-    """Read every packet, since headers can lie about times, and decode the first frame for its size and orientation.
+    """Return a video's size, length and frame rate.
+
+    The times come from reading every packet, because headers can be wrong. The size and the orientation come from
+    decoding the first frame.
 
     Raises InvalidMediaError naming the field and the way out, or MemoryError at the sandbox's limit.
     """
     frame: VideoFrame | None = None
-    shown: list[tuple[int, int]] = []  # start and duration of each frame
+    shown: list[tuple[int, int]] = []  # start and duration of each frame, in units of the stream's time base
     intact_packets = 0  # of the video stream
     end = Fraction(0)  # the second at which the longest track ends
     with open_video(data, field=field) as (container, stream):

@@ -1,4 +1,7 @@
-"""Implement the sandbox child's tasks for images. They need no FFmpeg, so a child that reads only images starts faster."""
+"""Decode images inside the sandbox, the child process without rights that reads untrusted files.
+
+These tasks are separate from `video_tasks.py` because they need no FFmpeg. So a child that reads only images starts faster.
+"""
 
 import io
 from collections.abc import Iterator
@@ -9,7 +12,7 @@ from aiprod_components.media.readers.image_decoder import MAX_PIXELS_TOGETHER, d
 Answer = tuple[dict[str, Any], bytes]  # one message to the parent: a header that is sent as JSON, and raw bytes such as pixels
 
 
-class Upload(NamedTuple):  # not a dataclass: importing that module would take a third of the child's startup time
+class Upload(NamedTuple):  # not a dataclass: importing `dataclasses` would take a third of the child's startup time
     """A task's file: its bytes, and the name of the request field that it came in."""
 
     data: bytes
@@ -17,15 +20,16 @@ class Upload(NamedTuple):  # not a dataclass: importing that module would take a
 
 
 class ImageReaders:
-    """Has one method for each kind of image task, named like `Task.kind`. Each yields the task's answers.
+    """Has one method for each kind of image task. The parent process names the method in `Task.kind`.
 
-    They raise InvalidMediaError, or MemoryError at the sandbox's memory limit.
+    Each method yields the messages for the parent. It raises InvalidMediaError, or MemoryError at the sandbox's memory limit.
     """
 
     def __init__(self) -> None:
         self._pixels = 0  # total pixels of the images checked so far
 
     def check_image(self, upload: Upload) -> Iterator[Answer]:
+        """Decode an image, and report its size. All images that this child checks share one limit on their pixels."""
         image = decode_image(upload.data, field=upload.field, max_pixels=MAX_PIXELS_TOGETHER - self._pixels)
         self._pixels += image.width * image.height
         yield {"width": image.width, "height": image.height, "is_animated": is_animated(upload.data)}, b""
@@ -35,18 +39,21 @@ class ImageReaders:
         yield {}, fit_image(image, height=height, width=width).tobytes()
 
     def read_mask(self, upload: Upload, *, height: int, width: int) -> Iterator[Answer]:
-        mask, has_more = decode_mask(upload.data, field=upload.field, height=height, width=width)
-        yield {"is_animated": has_more}, mask.tobytes()
+        mask, has_more_frames = decode_mask(upload.data, field=upload.field, height=height, width=width)
+        yield {"is_animated": has_more_frames}, mask.tobytes()
 
     def watch_image(self, upload: Upload, *, descriptor: int, side: int) -> Iterator[Answer]:
-        """Send the same answers as `watch_film` does for a video of one frame. `side` is the thumbnail's max side."""
+        """Report an image's properties and a thumbnail, in the format that `watch_film` in `video_tasks.py` uses for a video.
+
+        The image is read from the open file `descriptor`. `side` is the thumbnail's max width and height.
+        """
         data = io.FileIO(descriptor, closefd=False).readall()
         image = decode_image(data, field=upload.field)
         properties = {"width": image.width, "height": image.height, "is_animated": is_animated(data)}
         image.thumbnail((side, side))
-        yield properties | {"small": image.size}, b""
-        yield {"at": 0.0}, image.tobytes()
-        yield {"end": 0.0}, b""
+        yield properties | {"small": image.size}, b""  # "small" is the thumbnail's size
+        yield {"at": 0.0}, image.tobytes()  # the only frame, with its time in seconds
+        yield {"end": 0.0}, b""  # the time at which the "video" ends
 
     def read_whole_image(self, upload: Upload) -> Iterator[Answer]:
         image = decode_image(upload.data, field=upload.field)

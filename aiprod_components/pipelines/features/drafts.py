@@ -1,7 +1,7 @@
 """Turn a video's plan into the plan of a cheap draft, which stops sampling early and decodes what it has.
 
-A draft lets a client look at a rough video before paying for the whole. The draft's steps have the same identities as the
-video's, so the ordinary plan can later finish the video from their cached results.
+A draft lets a client look at a rough video before paying for the full one. The steps that the two plans share have the
+same identities, and so the same entries in the result cache. The full plan can therefore continue from the draft's work.
 """
 
 import math
@@ -15,14 +15,17 @@ from aiprod_components.plan import Input, Plan, Ref, Step, cost_of, uses_uploads
 from aiprod_components.values import Footage, VideoShape
 
 MAX_COST = 1 / 3  # max estimated cost of a draft, as a fraction of the video's
-MAX_COST_WITH_UPLOADS = 0.3  # lower, since the estimate omits starting the process that decodes uploads
+# The same for a request with uploads. It is lower because the estimate leaves out the time to start the uploads' decoder process.
+MAX_COST_WITH_UPLOADS = 0.3
 MIN_STEP_FRACTION = 1 / 5  # min fraction of the sampler steps that a draft runs, even if that exceeds its max cost
-FIRST_FRAME_STEP = "still"  # name of the step that generates a first frame, and prefix of the steps before it
+# A plan may begin by generating an image as the video's first frame. The names of all those steps start with this text.
+FIRST_FRAME_STEP = "still"
 
 
 def as_draft(plan: Plan, family: Family) -> Plan:
-    """Return the draft with the most sampler steps that its cost limit allows. A long video's draft covers the first
-    chunk.
+    """Return the plan of the draft that has as many sampler steps as the cost limit allows.
+
+    A long video is generated in chunks, and its draft covers only the first chunk.
     """
     step = sampled_step(plan)
     call = cast(Denoise | Sample, step.call)
@@ -33,20 +36,26 @@ def as_draft(plan: Plan, family: Family) -> Plan:
     def draft_of(steps: int) -> Plan:
         return with_tiny_decoder(_cut(plan, step, steps=steps), family)
 
-    shorter = map(draft_of, range(call.steps, min_steps, -1))
-    return next((draft for draft in shorter if cost_of(draft) <= max_cost), None) or draft_of(min_steps)
+    # Try fewer and fewer sampler steps, and take the first draft that is cheap enough.
+    candidates = map(draft_of, range(call.steps, min_steps, -1))
+    return next((draft for draft in candidates if cost_of(draft) <= max_cost), None) or draft_of(min_steps)
 
 
 def sampled_step(plan: Plan) -> Step:
-    """Return the plan step that samples the video's first latents from noise. A draft stops during this step, or right after it."""
+    """Return the plan step that samples the video's first latents from noise. A draft stops during this step, or right after it.
+
+    In a draft's plan, the step's call may be a `Pause`: a sampling call that stops early.
+    """
     return next(
         step for step in plan.steps if not step.name.startswith(FIRST_FRAME_STEP) and isinstance(step.call, Denoise | Sample | Pause)
     )
 
 
 def steps_shared_with_video(draft: Plan) -> tuple[Step, ...]:
-    """Return the steps that a draft shares with its video. The others only decode the draft."""
-    # `dependents` collects the steps that depend on the sampled step.
+    """Return the steps that a draft shares with its video: all except the steps that depend on the sampled step.
+
+    Those dependent steps only decode the draft.
+    """
     sampled = sampled_step(draft).name
     dependents = set[str]()
     for step in draft.steps:

@@ -56,16 +56,17 @@ from deployments.service.sync_requests import create_for_waiting_client
 from deployments.service.temporary_space import report_full_temp_disk
 from deployments.service.videos import Created, Event, VideoEvent, VideoService
 
-# Max bytes that one StreamVideo call sends. Serve's proxy buffers all that a slow client has not read, unless the front
-# (our layer in that proxy) sends the file.
+# Max bytes that one StreamVideo call sends. The limit saves memory: Serve's proxy buffers everything that a slow client
+# has not read yet. Only files that are sent by `api/front/`, our own layer in that proxy, avoid this buffering.
 STREAM_BYTES = 4 * 2**20
 
 
 class GrpcService:
-    """Implements the RPCs, one method each. `health` returns the body of `GET /readyz`.
+    """Implements each RPC of video.proto as a method.
 
-    With `local_only`, only clients on this machine that run as the server's own user are answered. That restriction ends
-    once the server requires API keys.
+    `health` is a function that returns the body of `GET /readyz`.
+    With `local_only`, a client is answered only if it runs on this machine, as the same OS user as the server.
+    That restriction ends once the server requires API keys.
     """
 
     def __init__(
@@ -81,6 +82,7 @@ class GrpcService:
         self._service = service
         self._health = health
         self._local_only = local_only
+        # gRPC's standard health service, for probes and load balancers.
         self.standard_health = HealthService(SERVICE.full_name, health)
 
     async def create_video(self, request: pb.CreateVideoRequest, context: RayServegRPCContext) -> pb.CreateVideoResponse:
@@ -90,6 +92,7 @@ class GrpcService:
         self, requests: AsyncIterator[pb.CreateVideosRequest], context: RayServegRPCContext
     ) -> AsyncGenerator[pb.CreateVideosResponse, None]:
         """Create a video for each request of a stream. Each request counts towards the rate limit; the stream itself does not."""
+        # Authenticate the client. `is_counted` says whether this RPC counts towards the rate limit.
         caller = await self._caller(context, scope=WRITE, is_counted=False)
 
         async def create(message: pb.CreateVideosRequest) -> pb.CreateVideoResponse:

@@ -1,8 +1,12 @@
 """Detect a hung compute thread, without mistaking a long step for a hang.
 
-The thread sends a heartbeat after each sampler step, and after each part of a call without such steps. Between two
-heartbeats it must show activity: new memory allocations or copies on a GPU, and otherwise CPU time.
-On a GPU, CPU time does not count, because a thread that waits for a stuck kernel or for NCCL busy-waits.
+The thread sends a heartbeat after each sampler step. In a call without sampler steps, it sends one after each part of
+the work. Between two heartbeats, the thread must show activity:
+- On a CPU, activity means that the thread uses CPU time.
+- On a GPU, it means new memory allocations or copies. CPU time does not count there, because a thread keeps a core
+  busy even while it waits for a stuck kernel or for NCCL.
+
+Two settings give the time limits: `hung_seconds` without activity, and `max_step_seconds` without a heartbeat.
 """
 
 import time
@@ -14,8 +18,8 @@ from deployments.config.settings import StageConfig
 from deployments.replica.gpu.residency import GPU
 
 BUSY_FRACTION = 0.02  # fraction of a core that counts as activity; a thread that only polls uses less
-# Activity is read only once the last heartbeat is older than this fraction of `hung_seconds`, because reading it
-# takes the lock of the GPU's allocator.
+# Reading the activity takes the lock of the GPU's allocator. So the watchdog reads it only when the last heartbeat is
+# older than this fraction of `hung_seconds`.
 QUIET_FRACTION = 0.1
 
 
@@ -24,7 +28,7 @@ class _Beat:
     """A heartbeat, which marks the beginning of a piece of work."""
 
     at: float
-    is_loading: bool  # the work may wait for a disk or a store, so it need not show activity
+    is_loading: bool  # the work may be idle while it waits for storage, so it need not show activity
     read: Callable[[], Activity]  # returns the watched thread's activity counters
 
 
@@ -38,20 +42,21 @@ class _Reading:
 
 
 class Watchdog:
-    """Watches the thread that calls `beat` and `rest`, with the time limits in `config`.
+    """Watches one thread. The thread calls `beat` to send a heartbeat, and `rest` when it has no more work.
 
-    For a CPU helper thread, `gpu` is None.
+    The owner sets the attribute `config`, which has the time limits. For a thread that works only on the CPU, `gpu` is None.
     """
 
     def __init__(self, gpu: GPU | None = None) -> None:
         self.config = StageConfig()
+        # Returns a counter that grows while the GPU is given work, or None if there is no such counter.
         self._count_operations: Callable[[], int | None] = gpu.count_operations if gpu else lambda: None
         self._beat: _Beat | None = None
         self._reading: _Reading | None = None
         self._active_at = 0.0  # when activity was last seen
 
     def beat(self, *, is_loading: bool = False, elsewhere: Callable[[], Activity] | None = None) -> None:
-        """Note that a piece of work begins. Loading may wait for a slow disk without activity.
+        """Note that a piece of work begins. With `is_loading`, the work may wait for a slow disk without showing activity.
 
         If this thread only waits for another process, pass `elsewhere`, a function that reads that process's activity.
         """

@@ -1,4 +1,8 @@
-"""Train the miniature's optical flow network (RAFT) on the exact flow of synthetic scenes and of moving textured layers."""
+"""Train the miniature's optical flow network (RAFT) on synthetic clips, whose true flow is known exactly.
+
+There are two kinds of clips. "Scenes" show the miniature's usual shapes. "Layers" are random textures that move over
+each other, and prepare the network for real videos.
+"""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
@@ -26,16 +30,17 @@ from aiprod_components.models.configs import RAFTConfig
 from aiprod_components.models.flow.raft import RAFT, STRIDE
 
 HELD_OUT_CLIPS = 24  # number of validation clips
-PATTERNS_SHOWING_MOTION = ("dots", "checkerboard")  # backgrounds whose motion is fully visible; stripes hide the motion along them
+# The backgrounds whose motion is visible in every direction. Stripes are not among them: motion along a stripe is invisible.
+PATTERNS_SHOWING_MOTION = ("dots", "checkerboard")
 
 
 class Layers(Strict):
-    """Configures extra training clips in which textured layers move. Each step has `batch` of them, in addition to the scenes."""
+    """Configures the clips of moving textured layers. Each training step has `batch` such clips, in addition to the scenes."""
 
     batch: PositiveInt
     textures: PositiveInt  # number of random textures that the layers are drawn from
     top_speed: PositiveFloat  # pixels per frame
-    weight: PositiveFloat  # loss weight of these clips; a scene's objects and its background have weight 1 each
+    weight: PositiveFloat  # loss weight of these clips; the two other terms, for a scene's objects and background, have weight 1
 
 
 class RAFTRecipe(BaseRecipe):
@@ -44,15 +49,16 @@ class RAFTRecipe(BaseRecipe):
     component: Literal["raft"]
     model: RAFTConfig
     start_from: Literal["raft"] | None = None  # component whose weights are the initial ones
-    mix: SceneMix
+    mix: SceneMix  # the distribution that scenes are drawn from
     size: PositiveInt  # height and width at which scenes are rendered, in pixels
-    crops: tuple[PositiveInt, ...]  # crop sizes to choose from; crops contain an object, since most of a frame is background
+    # Each step picks one of these side lengths, and crops its scenes around an object, because most of a frame is background.
+    crops: tuple[PositiveInt, ...]
     num_frames: int = Field(ge=2)  # frames per clip; every two consecutive frames are a training pair
-    # Rates to choose from; low ones give large motion, from which matching is learnt fastest.
+    # Each step picks one of these frame rates. A low rate gives large motion between frames, from which RAFT learns fastest.
     frame_rates: tuple[PositiveFloat, ...]
     batch: PositiveInt
-    updates: PositiveInt  # iterations of RAFT's update operator
-    # This many first updates are upsampled bilinearly, which is faster than RAFT's learned upsampling.
+    updates: PositiveInt  # iterations of RAFT's update operator, each of which gives a better estimate of the flow
+    # The flow of the first `coarse_updates` iterations is upsampled bilinearly, which is faster than RAFT's learned upsampling.
     coarse_updates: int = Field(default=0, ge=0)
     decay: float = Field(gt=0, le=1)  # loss weight of each update's result, relative to that of the next
     noise: float = Field(ge=0)  # standard deviation of the noise added to frames, since real videos are lossy
@@ -60,7 +66,7 @@ class RAFTRecipe(BaseRecipe):
 
 
 class RAFTObjective(Objective[RAFTRecipe, RAFT]):
-    """Trains RAFT on the flow after each of its updates."""
+    """Trains RAFT. The loss includes the estimate after every update, not only the last estimate."""
 
     def __init__(self, recipe: RAFTRecipe, *, output: Path) -> None:
         super().__init__(recipe, workspace_in(output))

@@ -1,4 +1,8 @@
-"""Measure the miniature's audio: how well the audio VAE reconstructs it, and whether it is in sync with the video."""
+"""Measure the miniature's audio: how well the audio VAE reconstructs it, and whether it is in sync with the video.
+
+In the training clips, an object makes a click whenever it bounces. The sync test compares the times of clicks and bounces.
+The functions take an `Examiner`, which holds the model and generates videos with it.
+"""
 
 import math
 from collections.abc import Sequence
@@ -36,28 +40,30 @@ def audio_reconstruction(examiner: Examiner, *, count: int) -> Metrics:
     spectrograms = vae.spectrogram(render_waveforms(scenes, seconds=SECONDS, rate=vae.config.sample_rate))
     with torch.inference_mode():
         decoded = vae.decode(vae.encode(spectrograms))
-    similarity = cast(Tensor, structural_similarity_index_measure(decoded, spectrograms, data_range=-math.log(SILENCE)))
+    value_range = -math.log(SILENCE)  # a log-mel value lies between log(SILENCE) and about 0
+    similarity = cast(Tensor, structural_similarity_index_measure(decoded, spectrograms, data_range=value_range))
     return {"clips": count, "mel_ssim": round(float(similarity), 4)}
 
 
 def audio_sync(examiner: Examiner, *, count: int) -> Metrics:
     """Measure whether audible clicks coincide with visible bounces.
 
-    This is done for `count` videos whose audio is generated too, and for half as many videos that are generated from
-    given audio.
+    There are two tests. First, the model generates `count` videos together with their audio.
+    Second, it generates half as many videos from given audio, with the pipeline `audio_to_video`.
     """
     generated = list[BounceAndClickTimes]()
     given = list[BounceAndClickTimes]()
     for index, scene in enumerate(held_out_scenes(count, mix=SceneMix(motions=("bounces",)))):
-        record = {"prompt": held_out_caption(scene, index).text, "seed": index}
-        video = examiner.make(record)
+        request = {"prompt": held_out_caption(scene, index).text, "seed": index}
+        video = examiner.make(request)
         samples = torch.from_numpy(read_audio(Footage(video.data), sample_rate=SAMPLE_RATE, start=0.0, seconds=SECONDS))
         generated.append((find_bounce_times(video), find_onsets(samples, sample_rate=SAMPLE_RATE)))
         if index < max(count // 2, 1):
             samples = render_waveforms([scene], seconds=SECONDS, rate=SAMPLE_RATE)
             audio = InputAudio(encode_audio(Waveform(samples, SAMPLE_RATE), container="wav"), SECONDS)
-            video = examiner.make({**record, "pipeline": "audio_to_video", "sound": {"sound": audio}})
+            video = examiner.make({**request, "pipeline": "audio_to_video", "sound": {"sound": audio}})
             given.append((find_bounce_times(video), find_onsets(samples[0], sample_rate=SAMPLE_RATE)))
+    # The keys are the titles of the two tests in the results.
     return {"heard when it is seen": _agreement(generated), "seen when it is heard: `audio_to_video`": _agreement(given)}
 
 
