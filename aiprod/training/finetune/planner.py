@@ -51,7 +51,7 @@ from aiprod_components.pipelines import REQUIRED_MEDIA, default_pipeline, pipeli
 from aiprod_components.values import VideoShape
 
 # A run makes sample videos from prompts, to show its progress. These pipelines cannot make a video from a prompt alone.
-PIPELINES_NEEDING_MEDIA = {*REQUIRED_MEDIA, "text_to_audio"}
+NON_SAMPLE_PIPELINES = {*REQUIRED_MEDIA, "text_to_audio"}
 CHECKPOINTS = "checkpoints"  # the run's subfolder for the LoRAs or weights that are saved during training
 DEFAULT_SAMPLE_ROUNDS = 4  # how often a run makes samples by default, not counting the samples before its first step
 # The next two defaults apply if the run teaches a trigger word: a word in the prompt that calls up the trained subject.

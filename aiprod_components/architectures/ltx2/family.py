@@ -62,6 +62,7 @@ OFFLOADED_GPU_FRACTION = 0.065  # in a transformer, two blocks and all layers ou
 
 USED_SUBMODULE = "language_model"  # only this submodule of the text encoder is used; the other submodules read images and audio
 
+DISTILLED_VARIANT = "distilled"  # the value of the option `variant` for the few-step model
 DISTILLED_LORA_NAME = "distilled"  # the name of the LoRA with which the guided model runs stage 2 in a few steps
 UPSAMPLER_FOLDER = "latent_upsampler"  # the folder of the spatial upsampler
 DEFAULT_VERSION = "2.3"  # assumed for a folder that is not on this machine, unless its name says otherwise
