@@ -29,7 +29,7 @@ def walk_boxes(file: File, begin: int, end: int) -> Iterator[tuple[bytes, int, i
             size = int.from_bytes(header[8:])
             content = begin + 16
         # Move on to the next box, which begins where this box ends.
-        begin = min(begin + size, end) if size >= 8 else end
+        begin = min(begin + size, end) if begin + size >= content else end
         yield header[4:8], content, begin
 
 
