@@ -54,7 +54,8 @@ class AllocationFailure:
         return None if self.is_recognised else f"a full GPU raises {self.words!r}, which stages do not recognize as out of memory"
 
     def __str__(self) -> str:
-        return f"fails with {self.words.partition('. ')[0]!r}, which is recognised"
+        first_sentence = self.words.partition(". ")[0]
+        return f"fails with {first_sentence!r}, which is {'recognised' if self.is_recognised else 'not recognised'}"
 
 
 @dataclass(frozen=True)
