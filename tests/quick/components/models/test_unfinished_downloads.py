@@ -77,8 +77,9 @@ def test_a_gap_of_zeros_in_a_pth_file_is_refused(is_zip, matrices, tmp_path):
         read_state_dict(file)
 
 
-def test_a_pth_file_that_was_saved_without_checksums_is_read(matrices, tmp_path, monkeypatch):
-    monkeypatch.setattr("torch.utils.serialization.config.save.compute_crc32", False)
+def test_a_pth_file_that_was_saved_without_checksums_is_read(matrices, tmp_path, request):
+    torch.serialization.set_crc32_options(False)
+    request.addfinalizer(lambda: torch.serialization.set_crc32_options(True))
     torch.save(matrices, tmp_path / "weights.pth")
     torch.testing.assert_close(read_state_dict(tmp_path / "weights.pth"), matrices)
 
