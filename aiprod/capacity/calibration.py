@@ -33,8 +33,8 @@ from deployments.service.parsing.body import Body
 from deployments.service.parsing.request_reader import RequestReader
 
 COMPLETED = "completed"  # the status of a finished video in the API
-# Only the total of a job's overhead is measured. The simulation splits that total into three parts, by fixed fractions.
-# The third part is the remainder: the time from the job's end until the client knows.
+# Only the total of a job's overhead is measured. The simulation splits that total by the two fractions below.
+# The rest of the total is the time from the job's end until the client learns of it.
 BEFORE_CLAIM_FRACTION = 0.25  # the time until a dispatcher can claim the job
 IN_SLOT_FRACTION = 0.4  # the time in which the job is claimed, and so counts against the limit on running jobs
 # Contention is modelled by one exponent (`times.Contention`); a larger exponent means more slowdown.

@@ -10,9 +10,13 @@ import platform
 MIB = 2**20
 # The arguments for glibc's `mallopt`. Each key is the number of an M_* constant in malloc.h, and each value is in bytes.
 SETTINGS = {
-    -3: 32 * MIB,  # M_MMAP_THRESHOLD: larger blocks still go back to the system; this is the highest value allowed
-    -2: 64 * MIB,  # M_TOP_PAD: spare memory that a heap keeps; a thread's heap has this size, so it stays even when empty
-    -1: 256 * MIB,  # M_TRIM_THRESHOLD: free memory at the top of the heap is kept up to this size
+    # M_MMAP_THRESHOLD: blocks above this size still go back to the system. glibc allows no higher value.
+    -3: 32 * MIB,
+    # M_TOP_PAD: the spare memory that a heap keeps. 64 MiB is the whole size of a thread's heap, so glibc keeps such
+    # a heap even when the heap is empty.
+    -2: 64 * MIB,
+    # M_TRIM_THRESHOLD: free memory at the top of the heap is kept up to this size.
+    -1: 256 * MIB,
 }
 
 

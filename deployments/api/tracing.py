@@ -1,4 +1,4 @@
-"""Record a tracing span for each API request that may create a video.
+"""Record a tracing span for the API requests that start or change a job, such as creating or cancelling a video.
 
 The span joins the client's trace if the request names one. Otherwise the span starts a new trace.
 """

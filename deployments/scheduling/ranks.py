@@ -1,14 +1,15 @@
 """Assign the ranks (GPUs) of a multi-GPU replica to its calls, one sampler step at a time.
 
-A call runs on a subgroup, which is a range of the replica's ranks. Only the calls of the most urgent job class (a
-job's priority level) get ranks. These calls share all ranks, so a lone call gets the whole replica.
+A call runs on a subgroup, which is a range of the replica's ranks. Each job has a class, which is its priority level.
+Only the calls of the highest class that is present get ranks. These calls share all ranks, so a lone call gets the
+whole replica.
 
 Ranks are handed out in rounds. Each round serves the tenant with the fewest ranks relative to its scheduling weight.
 The ranks go to that tenant's calls in this order:
 
 1. Calls with a deadline, the earliest first. Each gets the fewest ranks that meet its deadline.
    Calls that can no longer meet their deadline come next, and ask for all ranks.
-2. Calls without a deadline, the most urgent first. Each gets its `min_ranks`.
+2. Calls without a deadline, in the queue order of `policy.py`. Each gets the fewest ranks that it can run on.
 3. If ranks are still left, the call with the fewest ranks moves to the next larger subgroup.
 
 All functions are pure. The replica calls `assign_ranks` whenever a step ends or a call arrives. It then starts the

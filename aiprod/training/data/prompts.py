@@ -13,7 +13,8 @@ def with_prompts(row: Row, family: Family, *, trigger: str | None = None, defaul
     """Return a dataset's row (one clip) with its captions turned into training prompts.
 
     The row also gets notes, which are warnings for the user, for example that a caption was cut.
-    `trigger` is a new word for what the clips show. `default_caption` is the caption for a row that has none of its own.
+    `trigger` is the trigger word, which the model learns as a name for what the clips show.
+    `default_caption` is the caption for a row that has none of its own.
     """
     captions = row.captions
     if not captions and default_caption:
@@ -21,11 +22,12 @@ def with_prompts(row: Row, family: Family, *, trigger: str | None = None, defaul
     if not captions:
         return row
     prompts = [as_prompt(caption, family, trigger=trigger) for caption in captions]
-    first, *others = prompts
+    first_prompt, *other_prompts = prompts
+    # `_notes` detects a cut by comparing each prompt with its unshortened text.
     unshortened = (with_trigger(caption, trigger) if trigger else caption for caption in captions)
-    # `dict.fromkeys` drops repeated notes, and keeps the order.
-    notes = dict.fromkeys(note for caption, prompt in zip(unshortened, prompts, strict=True) for note in _notes(caption, prompt, family))
-    return replace(row, caption=first, other_captions=tuple(others), notes=(*row.notes, *notes))
+    notes = (note for caption, prompt in zip(unshortened, prompts, strict=True) for note in _notes(caption, prompt, family))
+    unique_notes = dict.fromkeys(notes)  # unlike a set, this keeps the order
+    return replace(row, caption=first_prompt, other_captions=tuple(other_prompts), notes=(*row.notes, *unique_notes))
 
 
 def as_prompt(caption: str, family: Family, *, trigger: str | None) -> str:

@@ -39,7 +39,6 @@ class Size:
     """Describes a size of model, with its training defaults.
 
     A run's recipe (its settings) can change the networks further, in its field `design`.
-    A "span" is a piece of a clip that serves as one training example.
     """
 
     model: ModelFile  # the model's defaults for serving
@@ -61,7 +60,8 @@ class Size:
     # The denoiser trains mostly at half resolution. This fraction of its batches is at full resolution, since the pipeline
     # `ti2vid_one_stage` runs the denoiser at that resolution.
     full_fraction: float
-    # Latents at full resolution and latents of control videos are costly to store or to compute, so their number is limited.
+    # A "span" is a piece of a clip that serves as one training example. The latents of spans at full resolution and of
+    # control videos are costly to store or to compute, so their number is limited.
     full_spans: int  # max spans that are encoded at full resolution
     control_spans: int  # max spans that are encoded for each control LoRA
     camera_spans: int  # max spans for a camera LoRA; with only a few spans, it would learn their content instead of the camera's move

@@ -26,9 +26,9 @@ def fetch_weights(weights: str) -> Path:
     """Return the local folder of the weights, downloading it first if they are on the hub. Raises CheckpointError."""
     if (hub_model := find_name(weights)) is None:  # `weights` is a local path
         return Path(weights)
-    # `sizes` maps the path of each of the repository's files to its size. A model with a `model.json` (MODEL_FILE) may
-    # also have a README, and LoRAs and a tokenizer in subfolders.
-    if MODEL_FILE in hub_model.sizes:
+    # `fetch_model` below downloads the weights and configs. A model with a `model.json` (MODEL_FILE) may have more to
+    # download: a README, and LoRAs and a tokenizer in subfolders.
+    if MODEL_FILE in hub_model.sizes:  # the keys of `sizes` are the paths of the repository's files
         patterns = (*LORA_FILES, *TOKENIZER_FILES)
         nested_files = [file for file in hub_model.sizes if file.count("/") == 1]
         wanted = [file for file in nested_files if any(PurePosixPath(file).match(pattern) for pattern in patterns)]

@@ -11,14 +11,13 @@ from aiprod_components.families.options import CONDITIONING_OFFLOAD, GROUP_OFFLO
 
 # The descriptions of the options below in the config reference.
 WORKFLOW_HELP = "Which transformer of MiniMax-H3 is served: fl2va (text, first and last frames; the default) or ref2va (references)."
-REFERENCE_TOKENS_HELP = "The most tokens that a request's reference images, videos and audio may add to its video."
+REFERENCE_TOKENS_HELP = "Max tokens of a request's reference images, videos and audio. They are added to the generated video's tokens."
 TEXT_MODEL_HELP = "A folder or ORG/NAME with the text encoder and its tokenizer, for a model whose folder has none, such as JoyAI-Echo."
-AUDIO_VAE_HELP = "A single file for the weights of the audio VAE, here or as ORG/NAME/FILE."
-SPARSITY_HELP = "For FastH3: the fraction of the video's keys that attention skips, instead of the published one. 0 is dense."
+AUDIO_VAE_HELP = "A single file with the weights of the audio VAE: a local path, or ORG/NAME/FILE on the Hub."
+SPARSITY_HELP = "For FastH3: the fraction of the video's keys that attention skips. 0 is dense. Default: the model's published value."
 QKV_LAYOUT_HELP = "The order of the rows of qkv_proj in a single file of H3: stacked (ComfyUI's) or interleaved by head (the official one)."
-# This text continues OFFLOAD_HELP. `offload: conditioning` keeps only two things in RAM: the text encoder, and the
-# layers of H3 that compute the AdaLN modulations.
-CONDITIONING_HELP = "conditioning does so only with the text encoder, and with the layers that make H3's modulations."
+# Describes the value `conditioning` of the option `offload`. OFFLOAD_HELP describes the other values.
+CONDITIONING_HELP = "conditioning keeps only the text encoder and the layers that compute H3's AdaLN modulations in RAM."
 # The values of `qkv_layout`.
 STACKED = "stacked"
 INTERLEAVED = "interleaved"

@@ -20,6 +20,7 @@ D50: Xyz = (0.9642, 1.0, 0.8249)  # the white point of ICC profiles
 CURVE_POINTS = 1024  # samples of the tone curve in a profile that `make_profile` writes
 # A test image with all 216 colours whose channels are each one of 0, 51, 102, 153, 204 and 255. A profile counts
 # as sRGB if converting this image changes no channel by more than 1.
+# Pixel number `index` is written with three digits in base 6. Those digits, times 51, are its red, green and blue.
 TEST_COLOURS = Image.frombytes("RGB", (216, 1), bytes(51 * (index // step % 6) for index in range(216) for step in (36, 6, 1)))
 
 

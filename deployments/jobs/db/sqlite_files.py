@@ -41,7 +41,8 @@ class OpenFiles:
 
     def _note_closed(self, connection: sqlite3.Connection, record: object) -> None:
         self._connections.discard(connection)
-        # SQLite deletes the log once no process has a connection. So without a connection here, a new log is no error.
+        # SQLite itself deletes the log once no process has a connection. So the log may rightly be replaced while this
+        # process has no connection. Forget its inode until the next connection opens.
         if not self._connections:
             self._inodes.pop(self._log, None)
 

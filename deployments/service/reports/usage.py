@@ -29,10 +29,9 @@ class UsageFields(BaseModel):
         default=None,
         description=f"The start: {TIME_FORMATS}. Default: {DEFAULT_PERIOD_DAYS} days before the end.",
     )
-    # For example, `until=2026-11` includes all of November.
     until: Name | None = Field(
         default=None,
-        description="The end; a month or a day is included. Default: today.",
+        description="The end of the period. A month or a day is included in full: 2026-11 covers all of November. Default: today.",
     )
     group_by: list[str] = Field(
         default=["tenant", "key", "user"],

@@ -38,8 +38,8 @@ from aiprod_components.values import Footage, InputImage, VideoShape
 # Indices of the frames that the model is given. Frame 0 is a special case: its latent replaces the video's first latent
 # frame, whereas later keyframes are appended as extra tokens.
 KEYFRAMES = (0, 16, 32)
-# How many pixels a generated edge may lie from the true edge, at 128x128. Stage 1 follows the edges at half that
-# resolution, so this is one of its pixels.
+# How many pixels a generated edge may lie from the true edge, at 128x128. Stage 1 follows the edges at 64x64, so the
+# tolerance equals one pixel of stage 1.
 EDGE_TOLERANCE = 2
 MIN_MOVING_SPEED = 0.1  # min speed of a moving object, in pixels per frame
 LONG_VIDEO_FRAMES = 81  # frames of a video that is too long for one pass, and is generated in three chunks
@@ -72,6 +72,7 @@ def measure_keyframes(examiner: Examiner, *, count: int) -> tuple[Metrics, list[
                 "lowest_at_a_keyframe": min(at_keyframes),
                 "psnr_between": fmean(frame_psnrs[frame] for frame in range(NUM_FRAMES) if frame not in KEYFRAMES),
                 # The largest change between two frames, relative to the largest in the true clip.
+                # The 1e-3 avoids dividing by zero if the true clip is still.
                 "largest_step": max(_frame_differences(sample.frames)) / max(*_frame_differences(truth), 1e-3),
             }
         )
