@@ -23,6 +23,7 @@ class EnhancePrompt(Call[str]):
     before: tuple[Input[str], ...] = ()
 
     def work(self, grid: LatentGrid) -> Work:
+        """Estimate the call's cost: the passes through the network, the tokens per pass, and the bytes of the result."""
         # The model reads its instruction and all prompts. A text has at most one token per byte.
         input_tokens = MAX_INSTRUCTION_BYTES + sum(_bytes_of(text) for text in (self.prompt, *self.before))
         # The model caches keys and values, so the whole generation counts as 1 pass over all tokens.

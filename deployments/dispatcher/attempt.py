@@ -38,7 +38,7 @@ class Attempt:
         self.priority = priority
         # Two counts of failed tries. Both start at the count that earlier attempts have stored with the job.
         self.workers_lost = job.workers_lost  # grows with failures that count toward `max_attempts`, such as a lost replica
-        self.failed_tries = job.workers_lost  # grows with every failure that this attempt retries
+        self.failed_tries = job.workers_lost  # grows with every failure that this attempt retries; lengthens the retry delay
         self.state = State.WORKING
         self.began_at = time.monotonic()
         self.has_reported = False  # whether a stage has sent a progress report

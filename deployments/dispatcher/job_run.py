@@ -70,8 +70,9 @@ class JobRun:
         self._ended = set[str]()
         self._cached = set[str]()
         self._sent: set[str] = set()  # sent to their stage
-        # A short step does not send its final report, but passes the report on with its result. The first step that
-        # takes this result as an input forwards the report. This dict maps each step's name to the name of that later step.
+        # Sending a report costs as much as a call to a stage. So a short step attaches its final report to its result instead.
+        # The first step that takes this result as an input forwards the report.
+        # This dict maps each step's name to the name of that later step.
         self._report_forwarders: dict[str, str] = {}
         # The reports that no step has sent, and that came back with a result. `finish` records them in the database.
         self.unrecorded: list[Report] = []

@@ -10,7 +10,7 @@ from deployments.jobs.store import shown_status
 from deployments.jobs.tables import is_claimed, is_failed, is_queued, jobs
 
 # `error_code` is the SQL expression for the code in a job's JSON error. PostgreSQL refuses to read any field of a JSON text
-# that contains \u0000 or a lone surrogate, as an error message may. So each \u is first replaced with a harmless \n.
+# that contains \u0000 or a lone surrogate. An error's message may contain either. So each \u is first replaced with a harmless \n.
 _error_text = func.replace(cast(jobs.c.error, Text), "\\u", "\\n")
 _error = type_coerce(cast(_error_text, Text().with_variant(JSON(), "postgresql")), JSON)
 error_code = _error["code"].as_string()

@@ -1,7 +1,6 @@
 """Describe how much compute each step of a plan needs, and serialize that for a job's row.
 
-The capacity planner and autoscaling use these amounts. A step's `stage_id` names the stage that runs it: STAGE for a stage of
-the plan's own family, and FAMILY.STAGE for a stage of another family.
+The capacity planner and autoscaling use these amounts.
 """
 
 import json
@@ -44,6 +43,7 @@ def graph_of(plan: Plan) -> Graph:
     def task(step: Step, units: float) -> Task:
         inputs = tuple(indices[name] for name in step.inputs)
         input_bytes = sum(works[index].output_bytes for index in inputs)
+        # A `stage_id` is STAGE for a stage of the plan's own family, and FAMILY.STAGE for a stage of another family.
         return Task(step.name, *split_stage_id(step.stage_id, family=plan.family), units, inputs, input_bytes)
 
     # `token_cost` is what a token costs in the step's network, relative to the denoiser.

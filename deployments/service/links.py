@@ -1,6 +1,7 @@
 """Sign and verify the tokens of links. A link opens one file, stream or event feed of one job without an API key.
 
 A token is `EXPIRES_AT.KEY_ID.SIGNATURE`. Nothing is stored, so any ingress replica can verify it.
+KEY_ID names the API key that created the link, so that revoking the key ends the link. It is empty on a server without keys.
 """
 
 import hmac

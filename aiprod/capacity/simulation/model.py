@@ -51,7 +51,9 @@ class StageQueue:
     # The GPUs of each replica, or empty if they are unknown. Replicas on the same GPU get equal slices of its time.
     seats: tuple[ReplicaGPUs, ...] = ()
     is_shared: bool = False  # each replica is a shared process, which serves several stages
-    min_ranks: int | None = None  # the fewest of a multi-GPU replica's ranks that one call runs on; None for other replicas
+    # A multi-GPU replica can divide its ranks among several calls. Each call gets at least this many ranks.
+    # None if the replicas do not divide their ranks.
+    min_ranks: int | None = None
 
 
 @dataclass(frozen=True)

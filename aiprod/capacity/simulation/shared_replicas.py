@@ -1,7 +1,7 @@
 """Simulate shared processes, which are replicas that serve several stages on one GPU.
 
-Such a process ranks a call by the work left in the call's whole job. If not all networks fit on the GPU, the process
-swaps weights in from RAM before a call.
+In such a process, a call's priority depends on the work left in the call's whole job. If not all networks fit on the GPU,
+the process swaps weights in from RAM before a call.
 """
 
 from collections.abc import Sequence
@@ -24,7 +24,7 @@ class SharedProcessState:
 
     def has(self, call: Call) -> bool:
         """Return whether a call can run without swapping weights in."""
-        # `visit.moving` lists the swappable networks that the call needs.
+        # `visit.moving` lists the swappable networks that the call needs. It must be empty, or equal those on the GPU.
         return call.visit.moving in ((), self.networks)
 
 

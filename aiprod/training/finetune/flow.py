@@ -3,7 +3,8 @@
 Prior preservation keeps a LoRA from changing what other prompts produce. Some clips get a "preserved" prompt, which lacks
 the trigger word. For those clips, the target is the network's own output without the LoRA. So the LoRA learns to show the new
 subject only when the prompt has the trigger word.
-The empty prompt is preserved too. Classifier-free guidance pushes away from the empty prompt, and so toward the new subject.
+The empty prompt is preserved too, so its output lacks the new subject. Classifier-free guidance pushes away from that
+output, and so toward the new subject.
 
 A clip's audio gets the same noise level as its video, and the audio's mean error is added to the video's.
 
@@ -37,8 +38,8 @@ from aiprod_components.families.base import Family
 from aiprod_components.families.training import ALL_NOISE_LEVELS, TrainedNetwork
 
 EMPTY_PROMPT = ""  # the prompt for caption dropout; guidance uses the encoded empty prompt as its unconditional input
-# The probability that a preserved prompt is the clip's own caption without the trigger word. Otherwise the prompt is drawn
-# from a list, which has the recipe's everyday prompts and that caption too.
+# The candidates for a preserved prompt are the clip's own caption without the trigger word, and the recipe's generic prompts,
+# such as "two children run across a meadow". With this probability the caption is taken. Otherwise any candidate is drawn.
 OWN_CAPTION_PROBABILITY = 0.3
 
 
@@ -51,7 +52,10 @@ class Prompt(NamedTuple):
 
 @dataclass(frozen=True)
 class ClipErrors:
-    """Holds the mean squared errors of the clips that this rank computes in one batch."""
+    """Holds the mean squared errors of the clips that this rank computes in one batch.
+
+    In shapes, B is the number of clips in the batch, and R is the number that this rank computes.
+    """
 
     clips: tuple[str, ...]  # names of all clips of the batch, on all ranks
     rows: tuple[int, ...]  # indices of the clips that this rank computes

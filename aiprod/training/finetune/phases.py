@@ -54,7 +54,7 @@ def plan_phases(file: Path, user_settings: Mapping[str, Any], *, folder: Path | 
         if denoiser is not None:
             overrides["denoiser"] = str(denoiser)
         subfolder = folder / f"{number}-{phase.name}"
-        # With `extends=False`, a phase that has begun cannot get more steps.
+        # With `extends=False`, a phase that has begun is resumed, but its number of steps cannot be raised.
         run = plan_run(Path(phase.data), common | overrides, folder=subfolder, watcher=watcher, workers=workers, extends=False)
         if run.has_ended:
             watcher.say(f"phase {phase.name} has ended before")

@@ -31,7 +31,7 @@ def render_clips(scenes: Sequence[Scene], *, num_frames: int, size: int, frame_r
 
 
 def render_frames_at(scenes: Sequence[Scene], *, frames: Sequence[int], size: int) -> UInt8[Tensor, "B K H W 3"]:
-    """Render only the frames with these numbers."""
+    """Render only K frames of each clip. `frames` lists their indices."""
     return render_stills(scenes, seconds=[frame / FRAME_RATE for frame in frames], height=size, width=size)
 
 

@@ -26,7 +26,10 @@ PATCH = 2  # one token of the transformer covers PATCH x PATCH positions of a la
 
 
 def as_tokens(latents: Float[Tensor, "B c T h w"]) -> Float[Tensor, "B C T H W"]:
-    """Fold each 2 x 2 patch of latents into channels, so that there is one position for each transformer token."""
+    """Fold each 2 x 2 patch of latents into channels, so that there is one position for each transformer token.
+
+    The result has C = 4 * c channels, and its height and width are H = h / 2 and W = w / 2.
+    """
     return rearrange(latents, "b c t (h y) (w x) -> b (c y x) t h w", y=PATCH, x=PATCH)
 
 

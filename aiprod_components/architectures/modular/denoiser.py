@@ -61,7 +61,7 @@ class LoopSetup:
 class ModularDenoiser(SamplerOnRanks, PreparesSampling):
     """The denoiser stage, which runs on one GPU or on several ranks."""
 
-    # `start` already creates the latents. So a warm-up can learn the result's shape without running sampler steps.
+    # The latents exist before the first sampler step. So a warm-up can learn the result's shape without running any step.
     starts_with_latents = True
     _family: ModularFamily
 

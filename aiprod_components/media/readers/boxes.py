@@ -28,7 +28,8 @@ def walk_boxes(file: File, begin: int, end: int) -> Iterator[tuple[bytes, int, i
         if size == 1:
             size = int.from_bytes(header[8:])
             content = begin + 16
-        # Move on to the next box, which begins where this box ends.
+        # The next box begins where this box ends, so the new `begin` is also this box's content end.
+        # If the size is smaller than the header (0, or invalid), the box extends to `end`.
         begin = min(begin + size, end) if begin + size >= content else end
         yield header[4:8], content, begin
 

@@ -35,7 +35,7 @@ class ResidualBlock(nn.Module):
         nn.init.zeros_(self.conv2.weight)
 
     def forward(self, x: Float[Tensor, "B W T"]) -> Float[Tensor, "B W T"]:
-        # LayerNorm takes the channels (W) as the last dimension, hence the two transposes.
+        # W is the width (the number of channels). LayerNorm needs W as the last dimension, hence the two transposes.
         return x + self.conv2(F.silu(self.conv1(F.silu(self.norm(x.transpose(1, 2)).transpose(1, 2)))))
 
 

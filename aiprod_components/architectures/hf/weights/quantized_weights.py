@@ -18,7 +18,8 @@ from aiprod_components.kernels.nvfp4 import Nvfp4Linear, dequantize_nvfp4
 from aiprod_components.kernels.quantized import QuantizedLinear
 from aiprod_components.models.lazy_tensors import LazyTensor
 
-SPLIT_FUNCTIONS = (torch.chunk, torch.split, Tensor.chunk, Tensor.split)  # the splitting functions that keep a weight quantized
+# Loading may split a weight by rows, such as a fused QKV weight into three. With these functions, the pieces stay quantized.
+SPLIT_FUNCTIONS = (torch.chunk, torch.split, Tensor.chunk, Tensor.split)
 
 
 class Format(Protocol):
