@@ -44,7 +44,7 @@ def begin_run(settings: dict[str, Any], *, folder: Path, output: Path, step: int
     """
     if (folder / "recipe.yaml").is_file():  # only fine-tuning and pretraining write this file
         raise InvalidRequestError(f"{folder} is the run of a LoRA or a new model; name another --folder", field="folder")
-    # Refuse to overwrite a user's files with these `names`. Any of the `marks` shows that the folder belongs to a run.
+    # Refuse a folder whose log or backup is the user's own. A settings file or a checkpoint proves that a run wrote them.
     check_folder(folder, names=("log.jsonl", BACKUP_FOLDER), marks=(SETTINGS, "checkpoint.pt"), field="folder")
     current = {name: value for name, value in settings.items() if name not in MACHINE_FIELDS} | {"output": str(output.resolve())}
     relative_output = os.path.relpath(output.resolve(), folder.resolve())

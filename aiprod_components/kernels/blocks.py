@@ -31,8 +31,9 @@ WIDTH = HEADS * HEAD_WIDTH
 
 
 def _modulated_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
+    """Return x, shift and scale."""
     x = noise(2, tokens, WIDTH) + 1  # a mean of 1, for the norm to remove
-    shift_and_scale = noise(2, 2, 2, WIDTH).unbind(dim=2)  # each has two groups
+    shift_and_scale = noise(2, 2, 2, WIDTH).unbind(dim=2)  # batch x groups x (shift, scale) x width
     return x, *shift_and_scale
 
 
@@ -52,7 +53,7 @@ def _added_and_modulated_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...
 
 
 def _block_end_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
-    """Return the arguments of `ended`: x, h, gate, update and skip."""
+    """Return a block's input, the operands of its last `x + gate * update`, and the weight of its skip connection (0.9)."""
     return noise(2, tokens, WIDTH), *_sum_trial(noise, tokens), 0.9
 
 

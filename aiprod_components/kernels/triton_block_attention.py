@@ -51,9 +51,9 @@ def _attend_blocks(
     program = tl.program_id(0).to(tl.int64)  # indexes (batch row, head, query block), in the order of `chosen`
     first_query = program % blocks * QUERIES
     head = program // blocks % heads
-    # The offset of this batch row's first token in this head, and the distance between two tokens.
-    start = (program // blocks // heads * tokens * heads + head) * WIDTH
-    stride = heads * WIDTH
+    batch_row = program // blocks // heads
+    start = (batch_row * tokens * heads + head) * WIDTH  # the offset of q[batch_row, 0, head, 0]
+    stride = heads * WIDTH  # the distance between two tokens
     channel = tl.arange(0, PADDED)[None, :]
     query = tl.arange(0, QUERIES)[:, None]
     key = tl.arange(0, KEY_BLOCK)

@@ -35,8 +35,8 @@ def activate_frames(
 ) -> tuple[Float[Tensor, "J H W C"], Float[Tensor, "P H W C"]]:
     """Compute SiLU(RMSNorm(x + bias)), and append it to `past`, the frames that the next causal convolution has cached.
 
-    Return the joined frames, and a copy of their last frames, which is `past` in the next call. `gamma` is the norm's
-    weight.
+    `x` has T frames, and `past` has P frames. `gamma` is the norm's weight.
+    Return the J = P + T joined frames, and a copy of the last P of them, which is `past` in the next call.
     """
     joined = x.new_empty(len(past) + len(x), *x.shape[1:])
     joined[: len(past)] = past

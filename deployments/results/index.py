@@ -37,7 +37,7 @@ class Role(StrEnum):
 
     USED = "used"  # it is the result of a step in the job's plan
     INHERITED = "inherited"  # the job continues an earlier job's draft or video, which was made from this result
-    LASTING = "lasting"  # the job is a draft, and needs the result for as long as the draft exists
+    LASTING = "lasting"  # the job has `draft: true`, and finishing it needs the result; not evicted while the job exists
     RELEASED = "released"  # the job is being deleted
 
 

@@ -16,10 +16,14 @@ from aiprod_components.plan import Plan, Ref
 
 
 def source_chunks(plan: Plan, request: VideoRequest, family: Family) -> tuple[str, ...]:
-    """Return the names of the steps in an extension's plan that produce the frames and audio of the original video."""
+    """Return the names of the steps in an extension's plan that produce the frames and audio of the original video.
+
+    The original video is the one that `request` extends directly. That video may be an extension itself.
+    """
     assert isinstance(request, Chunked), "only such a video is extended"
-    # A long video is made in chunks, each with its own steps. To count the original video's chunks, rebuild its request.
-    # `extends` has the frame counts of the video before each extension. The last entry is that of the original video.
+    # Only a `Chunked` request can be an extension. Its video is made in chunks, each with its own steps.
+    # To count the original video's chunks, rebuild the original request. `extends` lists the frame counts of all
+    # earlier videos, so its last entry is that of the original video.
     original = request.model_copy(update={"num_frames": request.extends[-1], "extends": request.extends[:-1]})
     chunk_count = len(original.spans(family))
     # The calls that decode the video and the audio have one input ("clip") per chunk. A clip refers to the step that makes it.

@@ -40,11 +40,13 @@ from aiprod_components.kernels.graphs import count_as_replay
 shapes.meta_nonzero_assume_all_nonzero = True  # assume that a boolean mask selects every element
 META = torch.device("meta")
 CPU = torch.device("cpu")
-# The operations in these two sets read a tensor's values, which a meta tensor lacks. So the meter makes up their result:
+
+# These operations read a tensor's values, which a meta tensor lacks. So the meter makes up their result:
 # True for comparisons and boolean tensors, and otherwise 1. That is enough, because stages only ask whether values are
 # finite, or whether any is above zero.
 VALUE_READING_OPS = {"_local_scalar_dense", "item"}
 COMPARING_OPS = {"is_nonzero", "equal", "allclose"}
+
 aten = torch.ops.aten
 VIEW_OPS = {aten.select.int, aten.slice.Tensor, aten.view.default, aten.unsqueeze.default}  # the most frequent views; they cost nothing
 

@@ -26,7 +26,8 @@ class Stream:
     """The state of a request's video, or of its audio, between two sampler steps.
 
     - `x` is the noisy latents.
-    - `mask` multiplies each position's noise level, so a position with mask 0 stays unchanged. It broadcasts to `x`.
+    - `mask` multiplies each position's noise level, so a position with mask 0 stays unchanged. The mask's shape
+      (`*levels` in the annotations) broadcasts to the shape of `x` (`*shape`).
     - `sigmas` is the noise schedule.
     - `memory` is what a multistep sampler keeps from earlier steps.
     - `momentum` is the running average of adaptive projected guidance (APG).

@@ -49,7 +49,11 @@ class H3Speedups:
         block.attn.set_processor(H3Attention(shards, backend=block.attn.processor._attention_backend))
 
     def shard_arguments(self, shards: Shards, arguments: tuple[Any, ...]) -> tuple[Any, ...]:
-        """Return the arguments of `H3Block.forward` after `tokens`, with `groups` and `rotation` cut to this rank's tokens."""
+        """Cut a block's per-token arguments to this rank's tokens.
+
+        `arguments` has the embeddings of the noise levels, each token's AdaLN group, and RoPE's cos and sin.
+        See `H3Block.forward` below.
+        """
         time, groups, rotation = arguments
         return time, shards.of(groups, dim=0), tuple(shards.of(part, dim=0) for part in rotation)
 

@@ -28,6 +28,7 @@ class H3Inputs(Inputs):
     """Makes MiniMax-H3's inputs. Each `for_*` method returns values under the names that H3's blocks expect."""
 
     def load_text_parts(self, part: Callable[[str], Path], encoder: Any, *, device: torch.device) -> Values:
+        # `part(name)` returns the model's subfolder with that name.
         tokenizer = load_tokenizer(part("tokenizer"))
         processor = VisionProcessor(tokenizer)
         with load_errors(part("processor")):
@@ -44,6 +45,7 @@ class H3Inputs(Inputs):
         return {"prompt": prompt}
 
     def for_media(self, images: DecodedMedia) -> Values:
+        # Despite its name, `images` has all media: reference images, videos and audio, and the first and last frame.
         references = [
             *map(MiniMaxH3ImageReference, images.references),
             *(MiniMaxH3VideoReference(each.frames, audio=each.sound) for each in images.videos),

@@ -54,8 +54,9 @@ class _Patcher:
     def _patch_all(self, clips: Sequence[Frames], *, counted: Sequence[int]) -> tuple[Tensor, Tensor]:
         """Return the patches of all clips, and each clip's grid of patches (time, height, width). An image is a clip of one frame.
 
-        Each clip is resized so that the pixels of all its frames are within `size`. `counted` has each clip's
-        number of frames for that calculation. For a video, the number includes the padding to whole patches in time.
+        Each clip is resized so that frames x height x width lies between the two limits in `size`.
+        `counted` has the number of frames to use in that product, for each clip. A video's number is rounded up to a
+        multiple of `temporal_patch_size`.
         """
         patches: list[Tensor] = []
         grids: list[tuple[int, int, int]] = []

@@ -37,14 +37,15 @@ class Answer:
 class _Float32Products(TorchFunctionMode):
     """Computes the matmuls of bfloat16 linear layers in float32, on devices that lack fast bfloat16.
 
-    On a CPU that only emulates bfloat16, the model then reads its input several times faster. Generating a single token
-    is no faster. On old GPUs, cuBLAS may refuse any matmul in bfloat16.
+    Old GPUs need this, because cuBLAS may refuse any matmul in bfloat16 there.
+    On a CPU that only emulates bfloat16, float32 processes the prompt several times faster. It does not speed up
+    the generation of a single token.
     Only one layer is converted at a time, because storing all weights in float32 would take twice the memory.
     """
 
     def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         is_bfloat16_linear = func is F.linear and not kwargs and args[0].dtype == torch.bfloat16
-        # `args[0]` is the layer's input. On a CPU, it is converted only if it has several tokens.
+        # `args[0]` is the layer's input. A CPU uses float32 only for an input of several tokens.
         if is_bfloat16_linear and (args[0].is_cuda or args[0].shape[-2] > 1):
             return func(*(None if each is None else each.float() for each in args)).bfloat16()
         return func(*args, **(kwargs or {}))

@@ -28,13 +28,15 @@ T = TypeVar("T")
 MIB = 1 << 20
 MAX_SPARE_BYTES = 64 * MIB  # max bytes of the spare file
 SPARE_FRACTION = 0.1  # max fraction of the disk for the spare file
-# Sizes the spare file. A deletion has several transactions, so it may write each database page to the log this many times.
+# A deletion has several transactions, so it may write each database page to the log this many times.
+# So the spare file's size is LOG_WRITES_PER_PAGE x the database's size + the log's size, within the two limits above.
 LOG_WRITES_PER_PAGE = 3
 # The max fraction of the spare file that a deletion borrows. The rest lets the database grow when the log is merged into it.
 LOAN_FRACTION = 0.8
 PIECE_BYTES = 1 << 16  # the step by which the spare file grows or shrinks
-WAIT_SECONDS = 5.0  # max wait for the lock on the spare file, and for queries that still read the log
-BRIEF_SECONDS = 0.1  # max wait for such queries when the log is emptied; short, because writes are blocked meanwhile
+# Three timeouts. A query that still reads the log blocks the reuse of the log, and its truncation.
+WAIT_SECONDS = 5.0  # before the log is reused: max wait for the lock on the spare file, and for queries
+BRIEF_SECONDS = 0.1  # when the log is truncated: max wait for queries; short, because writes are blocked meanwhile
 REWRITE_SECONDS = 60.0  # when the whole database is rewritten (VACUUM): max wait for a running write, and then for queries
 
 
