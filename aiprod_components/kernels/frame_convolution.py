@@ -1,4 +1,8 @@
-"""Convolve video frames in channels-last layout. Height and width are zero-padded; time is not padded."""
+"""Convolve video frames in channels-last layout. Height and width are zero-padded; time is not padded.
+
+Shapes: the input has T frames of H x W pixels with C channels. The kernel spans k frames and h x w pixels.
+The output has D channels. Where its size can differ from the input's, it has t frames, or Y x X pixels.
+"""
 
 import torch
 import torch.nn.functional as F

@@ -2,7 +2,7 @@
 
 A batch is a file with one request per line. A batch is called "live" until it has ended.
 
-A batch has only a few jobs in the queue at a time, so a long batch costs no more memory than a short one.
+A batch has only a few queued jobs at a time, so a long batch costs no more memory than a short one.
 Each dispatcher has a feeder, and all feeders work on all batches. That is safe, because doing any of this work twice
 has no further effect. While no batch is live, the feeder does not query the database.
 """
@@ -37,8 +37,9 @@ class Feeder:
         self._checks_frames = args.checks_frames  # whether frames must pass moderation before they are shown
         self._submitter = LineSubmitter(args, loaded, storage)
         self._wake = asyncio.Event()
-        # These two queues run actions in the background, and wake the feeder when a batch's actions have finished.
-        # They are separate, because creating a job may wait minutes for a media download. That must not delay the rest.
+        # These two queues hold the feeder's own actions, not jobs. They run the actions in the background, and wake the
+        # feeder when a batch's actions have finished.
+        # The queues are separate, because creating a job may wait minutes for a media download. That must not delay other actions.
         self._submitting = FairQueue(self._wake.set)  # creates jobs for lines
         self._ending = FairQueue(self._wake.set)  # collects results, cancels jobs and writes the result files
         self._is_live = False  # whether any batch is believed to be live
@@ -60,7 +61,7 @@ class Feeder:
     async def feed(self) -> None:
         """Run one round: wait for a wake-up or the next poll, then start the actions that each batch needs now.
 
-        A queue skips a batch whose earlier actions are still running in that queue.
+        `_submitting` and `_ending` each ignore new actions for a batch while they still run earlier ones for that batch.
         """
         with suppress(TimeoutError):
             async with asyncio.timeout(POLL_SECONDS if self._is_live else None):

@@ -32,9 +32,11 @@ def find_refusals(family: Family, groups: Sequence[Group], gpu: GPUKind) -> Iter
     rehearsal = _rehearse(family, request, groups, gpu)
     for group in groups:
         needs = _needs_of(group, family, rehearsal, gpu)
-        # The lower bound counts all weights, but only the largest working memory, as if no two replicas computed at once.
+        # The lower bound counts the weights of all stages. It counts the working memory of only one replica, the largest,
+        # as if no two replicas computed at once.
         weight_bytes = sum(each.weights for each in needs.values())
-        max_working_bytes = max(each.working for each in _processes(needs))
+        replicas = _processes(needs)
+        max_working_bytes = max(each.working for each in replicas)
         min_bytes = weight_bytes + LOWER_BOUND_FRACTION * max_working_bytes
         if min_bytes > gpu.memory_gb * 1e9:
             problem = f"{describe_group(group)}: not even the smallest video ({request.video.describe()}) fits on {_title(gpu)}"

@@ -13,8 +13,8 @@ PINNED_FRACTION = 0.15
 WEIGHTS_FRACTION = 0.9
 PROCESS_BYTES = 2e9  # RAM of one Python process with torch and CUDA; Ray's own processes take as much again on each node
 # When sizing a cluster's node: the fraction of its RAM that processes may take, including their weights. Ray kills
-# workers once 95% is in use. The 5% in between are for Ray's object store, and for the tensor that is being converted
-# while weights load.
+# workers once 95% is in use. The RAM between 90% and 95% is for Ray's object store, and for the tensor that is being
+# converted while weights load.
 USABLE_FRACTION = 0.9
 
 

@@ -31,7 +31,8 @@ class Operation(NamedTuple):
         """The kind of kernel, which decides how fast a GPU runs it. "product" means a matmul, and "memory" a kernel without FLOPs."""
         if not self.flops:
             return "memory"
-        # A fused attention kernel has another name. Its backend identifies it: all other kinds have the default backend.
+        # Our fused attention kernels are not named ATTENTION. The second test finds them, because only attention ever has
+        # a backend other than the default.
         if self.name == ATTENTION or self.backend != DEFAULT_BACKEND:
             return "attention"
         return "convolution" if "conv" in self.name else "product"

@@ -25,13 +25,13 @@ if TYPE_CHECKING:
     from aiprod_components.families.base import Family
     from deployments.config.settings import FamilyArgs
 
-# Help texts and options that several commands share. With NAME=MODEL, the user chooses the name under which the model is
-# served. In the example below, `street` is such a name.
-MODEL_HELP = "A short name of `aiprod models`, ORG/NAME[@REVISION] on the Hugging Face Hub, or a folder. NAME=MODEL names it."
+# Help texts and options that several commands share.
+MODEL_HELP = "A short name of `aiprod models`, ORG/NAME[@REVISION] on the Hugging Face Hub, or a folder. NAME=MODEL serves it as NAME."
 FamilyArg = Annotated[
     list[str] | None,
     typer.Option("--arg", metavar="NAME=VALUE", help="An arg of the family, such as loras=FOLDER or transformer=FILE. Can be repeated."),
 ]
+# For commands that take several models. `street:` selects the model that is served under the name "street".
 MODELS_ARG_HELP = "An arg of every model, such as loras=FOLDER, or of one, as in street:loras=FOLDER. Can be repeated."
 ModelsArg = Annotated[list[str] | None, typer.Option("--arg", metavar="[MODEL:]NAME=VALUE", help=MODELS_ARG_HELP)]
 

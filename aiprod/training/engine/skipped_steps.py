@@ -29,7 +29,7 @@ class SkippedSteps:
         self._recent = deque[tuple[int, SkipReason]]()
 
     def add(self, step: int, error: SkipReason) -> str:
-        """Record that a step was skipped for the reason `error`, and return a warning about it.
+        """Record that a step was skipped, and return a warning about it. `error` is not an exception: it says why.
 
         Raises InvalidMediaError or NumericalError if too many recent steps were skipped.
         """

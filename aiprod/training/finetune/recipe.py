@@ -40,7 +40,9 @@ TRAINABLE_CONTROLS = tuple(name for name in CONTROLS if name != "flow")
 
 def as_name(text: object) -> str:
     """Turn a trigger word or a folder's name into a name that suits files and commands: "My clips (1)" becomes My-clips-1."""
-    return re.sub(r"[^\w.-]+", "-", re.sub(r"^\W+|[^\w.-]+$", "", str(text))) or "lora"
+    # A name may contain letters, digits and . _ - but must not begin with . or -
+    trimmed = re.sub(r"^\W+|[^\w.-]+$", "", str(text))  # drop what a name cannot begin or end with
+    return re.sub(r"[^\w.-]+", "-", trimmed) or "lora"  # replace each run of other characters by a hyphen
 
 
 def _check_name(name: str) -> str:

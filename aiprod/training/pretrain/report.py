@@ -24,7 +24,6 @@ def write_report(run: ModelRun, quality: Quality | None = None) -> None:
     """Write the report. Until all parts are trained, `quality` is None, and the VAE's metrics are shown in its place."""
     recipe, progress = run.recipe, run.progress
     vae_metrics = vae_table(progress.result_of("vae")) if progress.has_ended("vae") else []
-    # The table of metrics is empty until the VAE is trained. `filter` below drops an empty table.
     tables = [vae_metrics if quality is None else quality_table(quality), parts_table(run)]
     # A part may be trained in several rounds, each with its own folder. This maps each such folder to its title.
     rounds = {
@@ -36,6 +35,7 @@ def write_report(run: ModelRun, quality: Quality | None = None) -> None:
     page = PAGE.format(
         title=escape(printable_name(run.output.name)),
         summary=escape(f"{recipe.sized.model.title}, {recipe.video.describe()}, from {printable_name(recipe.data)}"),
+        # `filter` drops the table of metrics while that table is empty, which it is until the VAE is trained.
         curves="\n".join([*map(_html, filter(None, tables)), *(_curves(folder, title) for folder, title in rounds.items())]),
         samples="\n".join(["" if quality is None else _final_samples(run), *samples]),
     )

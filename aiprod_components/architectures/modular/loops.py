@@ -21,8 +21,10 @@ Latents = Mapping[str, "Tensor"]  # the video latents and the audio latents, by 
 class Loop(Protocol):
     """One kind of denoising loop.
 
-    Two parameters recur in the methods. `schedulers` has diffusers' scheduler objects by name. `values` is the pipeline's
-    state: the tensors and settings that its steps read and write, by name.
+    A "step" is one sampler step. Two parameters recur in the methods:
+
+    - `schedulers` has diffusers' scheduler objects by name. The property `schedulers` only says which ones to load.
+    - `values` is the pipeline's state: the tensors and settings that the pipeline reads and writes, by name.
     """
 
     @property

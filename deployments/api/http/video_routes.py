@@ -47,6 +47,7 @@ class VideoRoutes:
         ended = openapi_responses({JSON: schema_ref("EndedVideos")}, *BODY_ERRORS)
         deleted = openapi_responses({JSON: schema_ref("DeletedVideo")}, 404)
         planned = openapi_responses({JSON: schema_ref("VideoPlan")}, *BODY_ERRORS, 404)
+        # The routes for characters never succeed, so their responses leave out the status 200.
         only_404 = {status: answer for status, answer in openapi_responses({}, 404).items() if status != 200}
         # Then come the request bodies. The first schema is for a JSON body, and the second for a multipart form.
         request = openapi_body("VideoRequest", "VideoForm")

@@ -2,6 +2,9 @@
 
 The training of the text encoder (`text.py`) uses this as a loss, so that existing backbones still understand the new encoder.
 A backbone is the network of a denoiser or refiner.
+
+Shapes: B prompts; S and R tokens of the two embeddings that are compared; E channels of an embedding; L layers;
+N recorded queries; W channels of the backbone; A values in one layer's flattened output.
 """
 
 import random
