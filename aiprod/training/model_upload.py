@@ -29,9 +29,10 @@ PLACEHOLDER = b"USER/NAME"  # stands for the repository's name in the model card
 OTHER_FILE_PATTERNS = (MODEL_FILE, MAGNITUDES_FILE, OWN_FILE, *LORA_FILES, *TOKENIZER_FILES)
 REQUIRED_NETWORKS = ("vae", "text_encoder", "denoiser")  # networks without which no video can be made
 OWN_TOKENIZER = "./tokenizer"  # how a config names a tokenizer that lies in the model's folder
-# JSON files that are uploaded unchanged. Their keys are tokens, and a token such as "file" would be taken for a field with a path.
+# Before a JSON file is uploaded, fields that hold local paths are removed from it. These files are exempt: their keys
+# are tokens, and a token such as "file" would be mistaken for such a field.
 VOCABULARIES = ("tokenizer.json", "vocab.json", "added_tokens.json")
-# Matches the names of the JSON fields in which transformers records local paths. Such fields are removed before the upload.
+# Matches the names of the JSON fields in which transformers records local paths, such as `_name_or_path`.
 PATH_FIELD = re.compile(r"(.*_)?(path|file|dir)")
 # The fields of a LoRA's header that serving reads. All others are removed, since trainers put captions, paths and user names there.
 LORA_FIELDS = {*SIDECAR_FIELDS, *ALPHA_FIELDS, CONFIG_KEY, REFERENCE_FACTOR, "family", "phrases", "needs", "format"}

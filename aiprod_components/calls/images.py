@@ -38,7 +38,9 @@ class EncodePromptWithImages(EncodePrompt):
 
     def work(self, grid: LatentGrid) -> Work:
         tokens = super().work(grid).tokens + self.tokens
-        return Work(1, tokens, tokens * EMBEDDING_BYTES_PER_TOKEN)  # one pass through the network, its tokens, the result's bytes
+        network_calls = 1
+        output_bytes = tokens * EMBEDDING_BYTES_PER_TOKEN
+        return Work(network_calls, tokens, output_bytes)
 
 
 @dataclass(frozen=True)
@@ -51,4 +53,6 @@ class EncodeImages(Call["Latents"]):
     tokens: int
 
     def work(self, grid: LatentGrid) -> Work:
-        return Work(1, self.tokens, self.tokens * grid.channels * FLOAT32_BYTES)
+        network_calls = 1
+        output_bytes = self.tokens * grid.channels * FLOAT32_BYTES
+        return Work(network_calls, self.tokens, output_bytes)

@@ -5,7 +5,8 @@ import re
 import torch
 
 # The CUDA allocator usually fails with OutOfMemoryError. These patterns match the RuntimeErrors that its failure can cause instead.
-# They are listed apart, because they never arise in the middle of an exchange between ranks (see `has_allocator_refused`).
+# They are listed apart, because the allocator never fails in the middle of a collective operation, such as an all-gather.
+# So after such an error, the ranks of a replica can still tell each other about it (`stages/distributed/rank_votes.py`).
 ALLOCATOR_MESSAGES = (
     # To write its error message, the allocator queries NVML. On a MIG slice of a GPU, that query fails.
     r"NVML_SUCCESS == r INTERNAL ASSERT FAILED",

@@ -30,7 +30,7 @@ class QuantizedLinear(nn.Linear):
         self.train(layer.training)
 
     def dequantize(self, dtype: torch.dtype) -> Float[Tensor, "M K"]:
-        """Return the dequantized weight, on the device of the codes.
+        """Return the dequantized weight (`M` output by `K` input features), on the device of the codes.
 
         The scales may be on another device, because offloading moves parameters to RAM but leaves buffers on the GPU.
         """

@@ -62,7 +62,7 @@ def run_update(connection: Connection, statement: ReturningUpdate[Any], **parame
 
 
 def end_jobs(connection: Connection, statement: ReturningUpdate[Any], **parameters: Any) -> list[Job]:
-    """End jobs, with their webhooks and analytics in the same transaction."""
+    """Run an UPDATE that ends jobs. In the same transaction, add their webhook events and record them for analytics."""
     ended = run_update(connection, statement, **parameters)
     add_webhook_events(connection, ended)
     record_ended(connection, ended)

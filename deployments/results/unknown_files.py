@@ -42,9 +42,11 @@ def find_unknown(storage: Storage) -> UnknownFiles:
         return set(map(batch_file_key, storage.files.missing_among(ids)))
 
     def choose_results(keys: Sequence[str]) -> set[str]:
-        # A result is noted under its `step_key`, which is built from the scope and the identity in the file's key.
+        # A file is either a result, `steps/SCOPE/IDENTITY`, or its sampler checkpoint, which adds `.state` to that key.
+        # Both are noted under the key of the result, which `step_key` builds.
         noted = find_noted([step_key(*Key.of_file(key)) for key in keys])
-        # An orphan is not in the result index, and no live job or draft owns it. If an ended job owns it, it is still known.
+        # An orphan is a file that the result index does not list, and that no live job or draft owns.
+        # The database still knows the orphans that an ended job owns. Only the other orphans are unknown.
         unknown = index.find_orphans(keys) - index.find_orphans_of_ended_jobs(keys)
         return {key for key in unknown if step_key(*Key.of_file(key)) not in noted}
 

@@ -41,10 +41,10 @@ class PlacedStage:
     added: float = 1.0
     named_gpus: str = ""  # the GPUs that its deployment lists in an environment variable, such as "0,1"
     budget: float | None = None  # bytes of GPU memory for VAE tiles, if its deployment sets such a limit
-    processes: int = 1  # the number of processes at the start: replicas times ranks
-    is_in_group: bool = False  # whether it runs on all ranks of a multi-GPU shared process
-    # The sizes of the groups of ranks in which the stage can compute: all ranks of a replica, and any subgroups.
-    # Each group needs NCCL buffers.
+    processes: int = 1  # how many processes run the stage when the server starts, on all GPUs together
+    is_in_group: bool = False  # whether its shared process spans several GPUs, and the stage runs on all of them
+    # The sizes of the replica's NCCL process groups, each of which needs buffers. One group has all ranks.
+    # If the deployment sets `min_ranks`, there are smaller groups too.
     groups: Sequence[int] = field(default=(), hash=False)
 
     @property

@@ -22,7 +22,8 @@ from aiprod_components.values import VideoShape
 
 FRAME_RATE_TOLERANCE = 0.01  # relative difference up to which a clip's frame rate counts as the bucket's
 MIN_AUDIBLE_PEAK = 1e-3  # peak amplitude (-60 dB) below which an audio track counts as muted
-# The default max length of a clip from `aiprod data split`. `is_too_long` is more lenient with clips up to this length.
+# A caption describes its whole clip, so a span should cover at least half of the clip. For a clip of up to this many
+# seconds, a third is enough. The value is the default max length of the clips that `aiprod data split` makes.
 SPLIT_SECONDS = 5.5
 # A checked clip has notes, which tell the user what is unusual about it. A note about a defect begins with one of these texts.
 CUT_NOTE = "has a cut"

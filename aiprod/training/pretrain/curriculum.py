@@ -17,8 +17,8 @@ from aiprod.training.pretrain.pixels import Frames
 from aiprod_components.media.frames import to_unit
 
 # The range of difficulty that each of the first four phases trains on: 0 is the easiest span, and 1 the hardest.
-# The ranges follow how AIPROD v2's specification divides 100 hours of clips. They overlap because phases 2 and 3
-# each begin with the hardest ten hours of the phase before.
+# For example, (0.0, 0.3) is the easiest 30 % of the spans. The ranges follow how AIPROD v2's specification divides its
+# 100 hours of clips. There, phases 2 and 3 each repeat the hardest ten hours of the phase before, so the ranges overlap by 0.1.
 PHASE_RANGES = {"simple": (0.0, 0.3), "compound": (0.2, 0.5), "complex": (0.4, 0.8), "edge_cases": (0.8, 1.0)}
 BEST_FRACTION = 0.15  # fraction of the spans that the fifth phase trains on: those that the VAE reconstructs best
 LIGHT_GRID_CELLS = 4  # light is measured on a grid with this many cells per side
@@ -33,7 +33,10 @@ class Difficulty(NamedTuple):
 
 
 def measure_difficulty(frames: Frames, decoded: Float[Tensor, "1 3 t H W"]) -> Difficulty:
-    """Measure a span's difficulty, on the device of `decoded`, which is the VAE's reconstruction of the first `frames`."""
+    """Measure the difficulty of the span that consists of `frames`.
+
+    `decoded` is the VAE's reconstruction of the span's first `t` frames. The measuring runs on the device of `decoded`.
+    """
     pixels = to_unit(frames[None].to(decoded.device))
     brightness = pixels[0].mean(dim=0)
     cells = F.adaptive_avg_pool2d(brightness, LIGHT_GRID_CELLS)

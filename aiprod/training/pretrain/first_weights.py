@@ -45,7 +45,7 @@ def check_fits(recipe: ModelRecipe, folder: Path) -> None:
     backbone = _backbone_of(folder)
     if backbone == recipe.sized.backbone:
         return
-    # Suggest the value of --new-model whose backbone is as wide as the finished model's.
+    # The values of --new-model are the names in SIZES. Suggest the name whose backbone is as wide as the finished model's.
     size = next((name for name, size in SIZES.items() if size.backbone.width == backbone.width), recipe.new_model)
     raise InvalidRequestError(
         f"--weights {folder} has other networks than --new-model {recipe.new_model} with patch {recipe.patch}; name --new-model {size}, "

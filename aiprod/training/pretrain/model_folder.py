@@ -32,14 +32,14 @@ def files_in(folders: Iterable[Path]) -> dict[Path, Path]:
 def link_all(folders: Iterable[Path], model: Path) -> None:
     """Make the folder `model` hold exactly the networks of `folders`: as hard links, or as copies where links are unsupported."""
     files = files_in(folders)
-    for name, file in files_in([model]).items():
-        # A file is outdated if it differs from the file of the same name in `folders`.
+    for path, file in files_in([model]).items():
+        # A file is outdated if it differs from the file with the same relative path in `folders`.
         # If `folders` have no such file, only weights and JSON files count as outdated.
-        is_outdated = not filecmp.cmp(files[name], file) if name in files else name.suffix in (".safetensors", ".json")
-        if is_outdated or PARTIAL_FILE_NAME.fullmatch(name.name):
+        is_outdated = not filecmp.cmp(files[path], file) if path in files else path.suffix in (".safetensors", ".json")
+        if is_outdated or PARTIAL_FILE_NAME.fullmatch(path.name):
             file.unlink()
-    for name, file in files.items():
-        if not (target := model / name).exists():
+    for path, file in files.items():
+        if not (target := model / path).exists():
             target.parent.mkdir(parents=True, exist_ok=True)
             try:
                 target.hardlink_to(file)

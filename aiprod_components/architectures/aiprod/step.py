@@ -17,17 +17,19 @@ from aiprod_components.stages.guided_step import GuidedStep, StreamStep, Velocit
 
 
 class RunningStep(GuidedStep):
-    """One request's sampler step in progress. `is_cached` turns the block cache on.
+    """One request's sampler step in progress.
 
     A request has up to two streams of latents: video (`state.pictures`) and audio (`state.sound`). A missing one is None.
+    `state.done` is the number of finished sampler steps.
+    With `is_cached`, a pass may skip transformer blocks and reuse their earlier result (`stages/block_cache.py`).
     """
 
     def __init__(self, state: FlowState, *, is_cached: bool) -> None:
         def start(stream: Stream | None, guidance: Guidance) -> StreamStep | None:
             if stream is None:
                 return None
-            # `sampling` is assigned below, before `start` is called. `_guide` combines the predictions of all passes into one.
-            return StreamStep(stream, stream.start_step(state.done, sampling=sampling), guidance, _guide)
+            sampler_step = stream.start_step(state.done, sampling=sampling)  # `sampling` is assigned below, before the first call
+            return StreamStep(stream, sampler_step, guidance, _guide)  # `_guide` combines the predictions of all passes into one
 
         sampling = state.sampling
         # A request for audio alone applies its main guidance to the audio.
@@ -48,14 +50,14 @@ class RunningStep(GuidedStep):
     def rows(self) -> list[Row]:
         """Return one batch row for each guidance pass."""
         state = self._state
-        images, audio = (None if step is None else self._query(step) for step in self._streams)
+        video_query, audio_query = (None if step is None else self._query(step) for step in self._streams)
         # Guides are extra tokens that condition the video. They get noise to match the video's noise level.
-        guides = state.guides if images is None else state.noisy_guides(images.sigma)
+        guides = state.guides if video_query is None else state.noisy_guides(video_query.sigma)
         # Below, `kind` is the kind of pass: "conditional", "unconditional", "perturbed" or "isolated".
         return [
             Row(
-                images,
-                audio,
+                video_query,
+                audio_query,
                 guides,
                 *self._prompt(kind),
                 skipped_blocks=state.sampling.guidance.stg_blocks if kind == "perturbed" else (),  # for skip guidance (STG)

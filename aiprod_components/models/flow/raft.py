@@ -29,7 +29,10 @@ Norm = type[nn.Module]
 
 @dataclass(frozen=True)
 class FlowState:
-    """The state of the recurrent block: the coarse flow, in units of `STRIDE` pixels, and the hidden state."""
+    """The state of the recurrent block: the coarse flow, in units of `STRIDE` pixels, and the hidden state.
+
+    In the shapes, `h` and `w` are the sides of the feature map, and `D` is the number of hidden channels.
+    """
 
     flow: Float[Tensor, "B 2 h w"]
     hidden: Float[Tensor, "B D h w"]
@@ -49,7 +52,11 @@ class RAFT(nn.Module):
 
     @property
     def shortest_side(self) -> int:
-        """The min side of a frame in pixels. It leaves two positions at the coarsest level of the correlation pyramid."""
+        """The min side of a frame in pixels.
+
+        The correlations are computed at `levels` scales, each half as fine as the one before, and the coarsest needs
+        a side of two positions. With 4 levels, the sides are thus at least 16, 8, 4 and 2 positions.
+        """
         return STRIDE * 2**self.config.levels
 
     def forward(self, first: Float[Tensor, "B 3 H W"], second: Float[Tensor, "B 3 H W"], *, updates: int = UPDATES) -> Tensor:

@@ -12,7 +12,7 @@ from functools import cache
 from importlib.resources import files
 
 _FILE = "languages.toml"
-_WORD = re.compile(r"[^\W\d_]+")
+_WORD = re.compile(r"[^\W\d_]+")  # a run of letters, in any script
 # Maps the first word of a character's Unicode name to its script, where the two differ.
 _SCRIPTS = {
     "CJK": "HAN",
@@ -24,7 +24,8 @@ _SCRIPTS = {
 }
 # Chinese characters and kana count as Japanese if more than this fraction of them is kana.
 KANA_FRACTION = 0.1
-# A text gets a score for each language: up to 1 point for each word or letter that is typical of the language.
+# A text gets a score for each language: 1 point for each word or letter that is typical of the language.
+# Languages that share the word or letter divide the point.
 # The language counts as detected only if the score per word of the text reaches this value. A lower score may be chance,
 # since related languages share short words.
 EVIDENCE_PER_WORD = 0.2

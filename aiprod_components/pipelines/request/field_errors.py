@@ -32,13 +32,14 @@ OTHER_NAMES: dict[str, str] = {
 }
 NO_FIELDS: Mapping[str, str] = {}  # an empty mapping, as a default argument
 MAX_LISTED = 8  # max fields that an error lists; `GET /v1/models` has them all
-# Advice for unknown fields that clients often send, and for which we have no field to suggest. In the texts, "it" is the
-# unknown field. For example, `input` is a wrapper object whose fields belong at the top level of the request.
+# Advice for unknown fields that clients often send, and for which we have no field to suggest.
+# Each text follows the words "NAME is not a field:".
 UNKNOWN_FIELD_HINTS: dict[str, str] = {
     "n": "a request makes one video; leave it out, and send a request for each",
     "draft": "only a video that this server denoises itself can stop early and go on later; leave it out",
     "file_id": 'a stored file stands in place of a medium, as in {"input_reference": {"file_id": ID}}',
     "flow_guidance": "guidance by optical flow is not built; leave it out, or send a reference_video to follow",
+    # Some clients wrap all fields in an object named `input`. Here they belong at the top level of the request.
     "input": 'send what is in it without it, as in {"prompt": "a red ball"}',
 }
 

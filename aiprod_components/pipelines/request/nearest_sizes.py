@@ -10,10 +10,10 @@ Size = tuple[int, int]  # width and height
 
 ASPECT_TOLERANCE = 0.05  # aspect ratios count as equal if their logarithms differ by at most this, or about 5 %
 # The next three constants apply when a video's size is chosen to suit an uploaded image or video. The size should have
-# the upload's aspect ratio, so that little is cropped, and should stay within a target area.
-SHAPE_WEIGHT = 2  # cropping 1 % of the upload is as bad as missing the target area by 2 %
+# the upload's aspect ratio, so that little is cropped. Its area (width x height) should be close to a target, but not above.
+SHAPE_WEIGHT = 2  # cropping 1 % of the upload is as bad as an area that is 2 % below the target
 LARGE_CROP = 0.15  # a crop is large if it removes more than this fraction of the width or height
-MAX_GROWTH = 3  # to avoid a large crop, the area may be up to this many times the target
+MAX_GROWTH = 3  # as an exception, the area may be up to this many times the target, if that avoids a large crop
 # OpenAI's clients offer only these sizes. If a model's limits exclude such a size, the request is not refused, but gets
 # the nearest supported size.
 OPENAI_SIZES = {

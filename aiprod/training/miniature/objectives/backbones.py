@@ -22,7 +22,9 @@ from aiprod_components.diffusion.schedulers import shifted_flow
 # In a synthetic clip, each bounce of an object makes a click. When the model learns to follow input audio, this fraction
 # of the clips has another sound instead of the click, because users record their own sounds, such as claps.
 OTHER_BOUNCE_SOUND_FRACTION = 0.5
-ATTRIBUTE_DROP = 0.3  # in distillation, the max probability that a caption omits an attribute such as the colour
+# In distillation, a caption may omit attributes, such as an object's colour. Each caption draws its own probability
+# of omitting an attribute, between 0 and this value.
+ATTRIBUTE_DROP = 0.3
 
 
 class RenderedFlowRecipe(FlowRecipe):
