@@ -11,8 +11,8 @@ LAST = "last"  # a user can type this word instead of an id, to mean the most re
 # Invisible letters and marks: those of Unicode's Default_Ignorable_Code_Point.
 INVISIBLE = re.compile("[\u034f\u115f\u1160\u17b4\u17b5\u180b-\u180f\u3164\ufe00-\ufe0f\uffa0\U000e0100-\U000e01ef]")
 ACCENTS = re.compile("[\u0300-\u036f]")  # combining accents
-# Maps homoglyphs to the common Latin letters that they look like, in small or capital form. The homoglyphs are
-# Cyrillic, Greek and rare Latin letters.
+# Maps Cyrillic, Greek and rare Latin letters to the common Latin letters that they look like. Names are compared in lower
+# case, so a pair is also listed if only its capitals look alike: the Greek "η" maps to "h", since its capital looks like "H".
 HOMOGLYPHS = str.maketrans(
     "авекмнорстухіјѕԁһԛԝӏ" + "αβεζηικμνορτυχ" + "ıɑɡ",
     "abekmhopctyxijsdhqwl" + "abezhikmnoptyx" + "iag",

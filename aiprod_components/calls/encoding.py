@@ -19,7 +19,10 @@ if TYPE_CHECKING:  # so that planning does not load torch
 
 
 class _Encoding(Call["Latents"]):
-    """The base of calls that pass frames of the shape `video` through the VAE encoder once."""
+    """The base of calls that pass frames through the VAE encoder once.
+
+    `video` is the frames' shape, from which `work` estimates the cost. A call without that field overrides `work`.
+    """
 
     stage: ClassVar[str] = "vae_encoder"
     token_cost: ClassVar[float] = VAE_TOKEN_COST  # the cost of a token, relative to a token in the denoiser

@@ -12,7 +12,7 @@ ONEDNN_DEVICE_TYPES = ["cpu"] if torch.backends.mkldnn.is_available() and torch.
 
 
 class Conv3d(nn.Conv3d):
-    """An `nn.Conv3d` with zero padding that calls oneDNN directly for FP32 inference on a CPU.
+    """An `nn.Conv3d` that calls oneDNN directly for FP32 inference on a CPU. Its `padding_mode` must be "zeros".
 
     With gradients, in other precisions and under `torch.compile`, PyTorch chooses the kernel as usual.
     """

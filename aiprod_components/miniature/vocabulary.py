@@ -27,7 +27,8 @@ UNSPACED = re.compile(
 TEMPLATE_MARKS = re.compile(r"(\{[^}]*\})|[][|]")
 # Sindhi's words "and" and "in". Unicode classifies them as symbols, like emoji, but they must not be reported as unknown.
 SINDHI = "۽۾"
-# Replaces each placeholder of a template. It shows where a word is joined to another without a space, as in "wa{shape}".
+# When a template is read, each placeholder is replaced by this mark. A word that touches the mark is written together with
+# another word, like "wa" in the template "wa{shape}".
 PLACEHOLDER_MARK = "\0"
 # Matches a phrase such as "dark blue background". The groups are "dark", "blue background" and "blue".
 BACKGROUND_PHRASE = re.compile(r"\b(?:(\w+) )?((\w+) (?:background|backdrop))\b", re.IGNORECASE)

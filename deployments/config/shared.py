@@ -15,9 +15,9 @@ def shared_errors(application: Application[SharedArgs]) -> Iterator[Mistake]:
     """Yield a `Mistake` (an option's path and an error message) for each option that a shared process cannot honour."""
     for deployment in application.deployments:
         place = deployment.qualified_name
-        # `user_config.prompts` needs the text encoder, whose name is `EncodePrompt.stage`. A process without a list of
-        # `stages` has all stages, so it never lacks the text encoder.
+        # `EncodePrompt.stage` is "text_encoder". A process without a list of `stages` has all stages.
         lacks_text_encoder = EncodePrompt.stage not in (application.args.stages or [EncodePrompt.stage])
+        # `stage_config` is the deployment's `user_config`. Its `prompts` are encoded in advance, by the text encoder.
         if deployment.stage_config.prompts and lacks_text_encoder:
             yield mistake_in(
                 f"{place}.user_config.prompts", f"these stages encode no prompts; move them to the process with {EncodePrompt.stage}"

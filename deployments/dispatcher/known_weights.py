@@ -1,9 +1,10 @@
 """Track which weights a family's stages have loaded, so that a dispatcher plans its next jobs for those weights.
 
 A plan depends on the fingerprints of the weights, which change when a rollout brings new weights.
-The dispatcher learns the fingerprints from three sources, because each source can be wrong:
+The dispatcher learns the fingerprints from three sources, because no single source is reliable:
 
 1. The dispatcher asks one replica for the family's fingerprint. A response also shows that the family is up.
+   The response is cached, so it may be out of date.
 2. Each stage publishes its fingerprint in Ray's key-value store. During a rollout, old and new replicas overwrite
    each other's entry, so the entry may describe only some of the replicas.
 3. A stage refuses a call that was planned for other weights, and names its own fingerprint in the error. That fingerprint

@@ -13,7 +13,10 @@ from deployments.replica.weight_swap import SwappableStage
 
 
 class PresetPrompts:
-    """Caches the embeds of preset prompts, keyed by the weights' fingerprint and the text encoder's call."""
+    """Caches the embeds of preset prompts, keyed by the weights' fingerprint and the text encoder's call.
+
+    A `SwappableStage` is a holder whose weights can be replaced. Its attribute `stage` is the loaded text encoder.
+    """
 
     def __init__(self, stage: SwappableStage) -> None:
         self._stage = stage
@@ -36,7 +39,6 @@ class PresetPrompts:
 
     def encode(self, call: EncodePrompt) -> None:
         """Encode a prompt and cache its embeds. Call this method in the stage's thread."""
-        # `_stage` is a holder that can swap the weights. Its attribute `stage` is the loaded text encoder.
         self._embeds[self._stage.fingerprint, call] = self._stage.stage.run(call, NoProgress())
 
     def find(self, call: Call[Any], *, fingerprint: str | None = None) -> Any:

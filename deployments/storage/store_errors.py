@@ -29,7 +29,7 @@ TRANSIENT = re.compile(r"code: (408|429|499)\b|\b(RequestTimeout|IncompleteBody|
 FULL = re.compile(r"code: 507\b|QuotaExceeded|StorageFull|quota is reached|storage.cap.exceeded")
 # Matches errors that no retry can fix, such as missing permissions, a missing bucket or a wrong configuration.
 REFUSAL = re.compile(
-    r"status code: (40[0-35-7]|41[0134]|451|501|505)\b"
+    r"status code: (40[0-35-7]|41[0134]|451|501|505)\b"  # 400 to 407 except 404; 410, 411, 413, 414; 451, 501, 505
     r"|\(code: (40[13]|AccessDenied)\)"  # for one file in a bulk deletion
     r"|NoSuchBucket|ContainerNotFound|bucket does not exist|incorrectly configured region"
     r"|BlobImmutable|BlobArchived"  # Azure sends these with status 409

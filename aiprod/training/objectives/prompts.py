@@ -39,7 +39,7 @@ class FrozenPromptEncoder:
     def __init__(self, weights: Path, *, device: torch.device) -> None:
         self._device = device
         self._encoder = load_model(TextEncoder, TextEncoderConfig, weights / "text_encoder").to(device)
-        self._tokenize = make_tokenizer(self._encoder.config, beside=weights)
+        self._tokenize = make_tokenizer(self._encoder.config, beside=weights)  # a "./" path in the config starts at `weights`
 
     @torch.no_grad()
     def encode(self, texts: list[str], *, video: VideoShape) -> Context:

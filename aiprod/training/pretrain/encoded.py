@@ -58,7 +58,7 @@ class Encoded(NamedTuple):
     """Holds a span's latents in one view."""
 
     latents: Float[Tensor, "C T H W"]
-    stills: Float[Tensor, "K C 1 H W"] | None = None  # the frames that `keyframe_numbers` returns, each encoded as an image
+    stills: Float[Tensor, "K C 1 H W"] | None = None  # the span's K keyframes (see KEYFRAMES), each encoded as an image
     # Three numbers that describe the span. In the view HALF, they say how hard the span is to learn (`Difficulty`).
     # In the view CAMERA_MOTION, they say how far the image moves (`CameraMotion`).
     measures: Float[Tensor, " 3"] | None = None
@@ -74,6 +74,7 @@ def encode(vae: VideoVAE, frames: Frames, *, device: torch.device) -> Float[Tens
     tiling = fit_tiling(frames.shape[1] // 16, frames.shape[2] // 16)  # the latents' size: the VAE divides each side by 16
 
     def load(chunk: Tensor) -> Tensor:
+        """Move a chunk to the device, and convert its bytes to floats in [0, 1]. `to_unit` swaps the axes back."""
         return to_unit(rearrange(chunk, "b c t h w -> b t h w c").to(device))
 
     return torch.cat(list(encode_stream(vae, rearrange(frames, "t h w c -> 1 c t h w"), tiling=tiling, load=load)), dim=2)

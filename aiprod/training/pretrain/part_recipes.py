@@ -24,8 +24,8 @@ from aiprod.training.pretrain.recipe import ModelRecipe
 from aiprod_components.models.configs import PreviewConfig
 from aiprod_components.models.tiny_decoder_file import TinyDecoderConfig
 
-# The probabilities that training gives the denoiser clean frames as conditioning: the first latent frame, the first few
-# latent frames, or some keyframes.
+# The probabilities that training gives the denoiser clean frames as conditioning. The frames are the first latent frame
+# (`first`), the first two to four latent frames (`beginning`), or one to three keyframes (`stills`).
 CONDITIONING_PROBABILITIES = Given(first=0.15, beginning=0.15, stills=0.2)
 # Regex for the layers of a LoRA that covers the whole transformer. `leave` is the name of the transformer's output layer.
 ALL_LAYERS = "attention|feed_forward|convolution|leave"
@@ -46,7 +46,7 @@ def vae_recipe(recipe: ModelRecipe, part: str) -> VAERecipe:
     """Return the recipe of the video VAE."""
     return VAERecipe(
         component="vae",
-        model=recipe.sized.vae,
+        model=recipe.sized.vae,  # `sized` has the networks' configs and the defaults for the chosen model size
         start_from=None,
         l1_weight=0.05,
         kl_weight=KL_WEIGHT,
@@ -62,7 +62,7 @@ def phase_recipe(recipe: ModelRecipe, part: str) -> FlowRecipe:
     The first phase is "simple". Each later phase starts from the denoiser's weights of the previous phase. The last
     phase, "refinement", trains a LoRA, which is then merged into the denoiser.
     """
-    size = recipe.sized  # the networks' configs and the defaults for the chosen model size
+    size = recipe.sized
     is_last = part == "refinement"
     return FlowRecipe(
         component="denoiser",

@@ -17,10 +17,14 @@ from aiprod_components.stages.guided_step import GuidedStep, RowPrediction, Stre
 
 
 class RunningStep(GuidedStep):
-    """One request's sampler step in progress, for its video and audio streams. `is_cached` turns the block cache on."""
+    """One request's sampler step in progress, for its video and audio streams.
+
+    `is_cached` turns the block cache on. `state.pictures` is the video stream, and `state.sound` is the audio stream.
+    """
 
     def __init__(self, state: JointState, *, is_cached: bool) -> None:
         def start(stream: Stream, pinned: PinnedTokens | None, guidance: Guidance) -> StreamStep:
+            """Start the step for one stream. `pinned` holds tokens to given values, such as those of an input image."""
             # `state.done` counts the finished sampler steps, so it is the index of this step.
             sampler = stream.start_step(sampling, state.done, pinned=pinned, generator=self._generator)
             return StreamStep(stream, sampler, guidance, partial(_guide, pinned))
@@ -42,7 +46,7 @@ class RunningStep(GuidedStep):
 
     def rows(self) -> list[Row]:
         """Return one batch row for each guidance pass."""
-        rows = [row_of(self._state, kind, *self._query) for kind in self.passes]
+        rows = [row_of(self._state, guidance_pass, *self._query) for guidance_pass in self.passes]
         # `computed` is the cached result that the row may reuse. `remembers` tells the row to cache its new result.
         return [replace(row, computed=self.reusable_residuals(row.kind), remembers=self.stores_residual(row.kind)) for row in rows]
 

@@ -14,8 +14,8 @@ def locate_tokenizer(tokenizer: str, folder: Path | None) -> str:
     if folder is None or not tokenizer.startswith("./"):
         return tokenizer
     in_folder = (folder / tokenizer).absolute()
-    # There is one exception. If `folder` has no model.json, its config may have the path as the training recipe gave it:
-    # relative to the working directory.
+    # There is one exception. A folder without model.json is not a complete model. Its config may still have the path
+    # from the training recipe, and that path is relative to the working directory.
     is_in_working_directory = not in_folder.exists() and not (folder / "model.json").exists() and Path(tokenizer).is_dir()
     return tokenizer if is_in_working_directory else str(in_folder)
 

@@ -21,6 +21,9 @@ def with_moderation_checks(plan: Plan, request: VideoRequest, *, of_text: bool, 
 
     With `of_text`, the prompts are checked. With `of_images`, the uploads and the generated frames are checked.
     A negative prompt is not checked, since it names what should not be shown.
+
+    A step with `is_aside` must run although the final video does not need its result. The checks are such steps.
+    In the original plan, such steps make the parts of a stream.
     """
     prompts = tuple(dict.fromkeys(request.prompts)) if of_text else ()  # without duplicates
     all_uploads = (part for step in plan.steps for part in parts_of(step.call) if isinstance(part, InputImage | Footage))
@@ -28,8 +31,7 @@ def with_moderation_checks(plan: Plan, request: VideoRequest, *, of_text: bool, 
     steps: list[Step] = []
     for step in plan.steps:
         steps.append(step)
-        # Clients see the final video and the parts of a stream. `is_aside` marks a step that must run although the final
-        # video does not need its result. In the original plan, those are the stream's parts. The checks are such steps too.
+        # Check the frames that clients see: the parts of a stream, and the final video.
         # `has_images` is false if the request makes only audio.
         if of_images and request.has_images and (step.is_aside or step.name == plan.output):
             check_name = f"check_{step.name}" if step.is_aside else VIDEO_CHECK

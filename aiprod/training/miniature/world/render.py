@@ -38,7 +38,7 @@ def _star(x: Tensor, y: Tensor) -> Tensor:
     The point is rotated and mirrored so that it lies beside that edge, at (px, py).
     """
     sector = 2 * math.pi / 5
-    # The angle between the point and the nearest tip.
+    # The angle between the point and the nearest tip. Adding pi / 2 makes one tip point up in the image.
     angle = torch.remainder(torch.atan2(y, x) + math.pi / 2 + sector / 2, sector) - sector / 2
     r = torch.hypot(x, y)
     px = r * torch.cos(angle)
@@ -47,8 +47,9 @@ def _star(x: Tensor, y: Tensor) -> Tensor:
     notch_y = 0.45 * math.sin(sector / 2)
     edge_x = notch_x - 1.0
     edge_y = notch_y
-    # The distance to the edge's line is the cross product of the edge and the point's offset from the tip, over the edge's length.
-    return ((px - 1.0) * -edge_y + py * edge_x) / -math.hypot(edge_x, edge_y)
+    cross_product = (px - 1.0) * -edge_y + py * edge_x  # of the edge and the point's offset from the tip
+    # Dividing by the edge's length gives the distance to the edge's line. The minus sign makes it negative inside.
+    return cross_product / -math.hypot(edge_x, edge_y)
 
 
 def _cross(x: Tensor, y: Tensor) -> Tensor:
