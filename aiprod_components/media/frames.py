@@ -32,6 +32,7 @@ def write_normalized(pieces: Iterable[Tensor], *, into: Float[Tensor, "T H W C"]
 
 
 def _as_fractions(pixels: Tensor) -> Tensor:
+    """Convert bytes to "unit" floats, from 0 to 1."""
     floats = pixels.float()
     # Divide by a tensor. Given a Python number, CUDA multiplies by its reciprocal, which rounds differently than the
     # CPU.

@@ -31,5 +31,8 @@ class LatentPreview(nn.Module):
 
 
 def with_border(latents: Float[Tensor, "B C T h w"]) -> Float[Tensor, "N C H W"]:
-    """Pad each latent frame by one repeated row and column on each side, so that every pixel lies between four latents."""
+    """Pad each latent frame by one repeated row and column on each side, so that every pixel lies between four latents.
+
+    The result has N = B * T latent frames. Here H and W count latents, not pixels: they are h + 2 and w + 2.
+    """
     return F.pad(rearrange(latents, "b c t h w -> (b t) c h w"), (1, 1, 1, 1), mode="replicate")

@@ -29,11 +29,12 @@ class Tenant:
 
 
 TENANT_COLUMNS = [tenants.c[name] for name in Tenant.__dataclass_fields__]
-# Insert or replace a tenant's settings.
+# Insert a tenant's settings. If the tenant has a row already, the lambda overwrites that row with the `new` values.
 PUT = Upsert(tenants, lambda new: {column.name: new[column.name] for column in TENANT_COLUMNS})
 # The creation time of the tenant's next job, batch or file: now, but at least MIN_GAP_SECONDS after the previous creation.
+# `Clock()` is the database's current time, as an SQL expression.
 NEXT_TIME = {"last_created_at": later_of(tenants.c.last_created_at + MIN_GAP_SECONDS, Clock())}
-# Lock the tenant's row in `tenants` by writing NEXT_TIME into it. The row is created if it is missing.
+# Lock the tenant's row in `tenants` by writing NEXT_TIME into it. A missing row is created with the current time.
 LOCK = Upsert(tenants, lambda new: NEXT_TIME, returning=(tenants.c.last_created_at,), last_created_at=Clock())
 # Tenants that an operator has stopped from running jobs.
 HELD_TENANTS = select(tenants.c.tenant).where(tenants.c.max_running == 0)

@@ -30,10 +30,9 @@ from deployments.storage.buckets import SHORT_TIMEOUTS
 from deployments.storage.data_folder import LOCK_FILE, translate_folder_errors
 from deployments.storage.pairing import Pairing
 
-# The server's data folder counts as shared with other uses if, for example, it contains anything but the database and OWN_NAMES,
-# or if somebody has changed its permissions from the default.
-OWN_NAMES = ("artifacts", "loras", "pepper", LOCK_FILE)
-DEFAULT_FOLDER_MODE = 0o755
+# An existing data folder that has other uses too must not be made private. These two constants help to detect such uses.
+OWN_NAMES = ("artifacts", "loras", "pepper", LOCK_FILE)  # what the server itself puts into the folder, besides the database
+DEFAULT_FOLDER_MODE = 0o755  # any other mode means that somebody has chosen the folder's permissions
 
 
 @dataclass(frozen=True)

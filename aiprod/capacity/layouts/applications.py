@@ -50,12 +50,12 @@ def machine_applications(layout: Layout, gpus: Sequence[int], *, threads: int) -
 
     `gpus[i]` is the machine's index of the layout's GPU number i.
     """
+    # A deployment's `replicas` has its number of replicas in each GPU pool, and `count` is the total.
     placed = [each for each in layout.deployments if each.replicas]  # the deployments that run on a GPU
     no_gpu_is_shared = all(each.gpus == 1 for each in placed)
     uses_all_gpus_of_one_kind = len(layout.pools) == 1 and layout.pools[0].max_gpus == len(gpus)
-    # Ray may choose the GPUs itself if there is only one, or if they are interchangeable and not shared.
-    # It also chooses them if the layout has multi-GPU replicas (`has_groups`). Then only the stages that share the GPUs of
-    # such a replica list their GPUs. These stages have `positions`.
+    # All deployments on GPUs must list their GPUs, unless Ray may choose. Ray chooses if there is only one GPU, if the GPUs
+    # are interchangeable and not shared, or if the layout has multi-GPU replicas (`has_groups`).
     must_list_gpus = len(gpus) > 1 and not (no_gpu_is_shared and uses_all_gpus_of_one_kind) and not layout.has_groups
     fractions = _requested_fractions(placed) if must_list_gpus else {}
     options: dict[str, Options] = {}
@@ -63,6 +63,7 @@ def machine_applications(layout: Layout, gpus: Sequence[int], *, threads: int) -
         own = _options(each, layout, threads=threads, is_single=each.count == 1)
         if each.name in fractions:
             own["ray_actor_options"]["num_gpus"] = fractions[each.name]
+        # A deployment with `positions` shares the GPUs of a multi-GPU replica, so it always lists its GPUs.
         if each.name in fractions or each.positions:
             _list_gpus_in_environment(own, [gpus[number] for number in each.gpu_indices])
         options[each.name] = {"num_replicas": each.count or 1, **own}

@@ -21,7 +21,7 @@ def keep_user_configs(given: Sequence[Options], planned: Sequence[Options]) -> N
     """
     given_configs = {stage_id: each.get("user_config") or {} for stage_id, each in _stages(given)}
     for stage_id, deployment in _stages(planned):
-        # The plan may split a denoiser with two transformers (Wan 2.2) into the stages `denoiser` and `denoiser_2`.
+        # The planner may split a denoiser with two transformers (Wan 2.2) into the stages `denoiser` and `denoiser_2`.
         # If the given config has no `denoiser_2`, that stage inherits the settings of `denoiser`.
         is_newly_split = stage_id.stage == "denoiser_2" and stage_id not in given_configs
         source = StageId(stage_id.family, "denoiser") if is_newly_split else stage_id

@@ -19,8 +19,10 @@ def publish(
         Path,
         typer.Argument(metavar="RUN", help="The folder of a finished run, such as runs/zorb, or of a whole model.", show_default=False),
     ],
-    to: Annotated[str, typer.Option(metavar="USER/NAME", help="The repository, which is made where there is none.")],
-    public: Annotated[bool, typer.Option("--public", help="Let everybody see it. Otherwise the repository must be private.")] = False,
+    to: Annotated[str, typer.Option(metavar="USER/NAME", help="The repository. It is created if it does not exist.")],
+    public: Annotated[
+        bool, typer.Option("--public", help="Create the repository as public, or allow uploading to one that is public already.")
+    ] = False,
     replace: Annotated[
         bool, typer.Option("--replace", help="Also replace files in the repository that were edited there, or came from elsewhere.")
     ] = False,

@@ -1,6 +1,7 @@
 """Implement `aiprod train`, which plans and trains a LoRA or a whole model on the user's clips.
 
-Given a recipe (.yaml) instead of clips, it trains the networks of the miniature, the small demo model.
+A recipe is the settings of a run. For a run on clips, the command builds the recipe from its options and KEY=VALUE arguments.
+Given a recipe file (.yaml) instead of clips, the command trains the networks of the miniature, the small demo model.
 """
 
 import shlex

@@ -35,13 +35,20 @@ PRECISIONS = {
 }
 
 PRECISION_HELP = (
-    "bfloat16, float32; float8 stores the transformer's and the text encoder's weights in FP8, which halves their memory; "
+    "bfloat16, float32, float8 or float8_products. "
+    "float8 stores the transformer's and the text encoder's weights in FP8, which halves their memory. "
     "float8_products also multiplies in FP8 in the transformer's blocks, on GPUs that can."
 )
-FILE_HELP = "A single file for this part's weights, here or as ORG/NAME/FILE: safetensors in the original names, scaled FP8, int8 or NVFP4."
+FILE_HELP = (
+    "A single file for this part's weights: a local path, or ORG/NAME/FILE on the Hugging Face Hub. "
+    "Its tensors may be named as in the model's original release. Formats: safetensors, also in scaled FP8, int8 or NVFP4."
+)
 REPLACEABLE_PARTS = ("transformer", "transformer_2", "text_encoder", "vae")  # the parts whose weights a single file can replace
-OFFLOAD_HELP = "none; group keeps the transformer and the text encoder in RAM, and moves each block to the GPU when it is needed."
-REFERENCE_HELP = "Compute with diffusers' plain networks, to get its frames bit for bit: no fused kernels, no shared work, fixed VAE tiles."
+OFFLOAD_HELP = "none or group. group keeps the transformer and the text encoder in RAM, and moves each block to the GPU when it is needed."
+REFERENCE_HELP = (
+    "Compute with diffusers' plain networks, to get the same frames as diffusers, bit for bit. "
+    "No kernels are fused, no work is shared, and the VAE's tiles have a fixed size."
+)
 
 
 @dataclass(frozen=True)

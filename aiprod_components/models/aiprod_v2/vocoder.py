@@ -22,12 +22,16 @@ MIN_LOG_MAGNITUDE = -9.0  # the lowest log magnitude that the network predicts u
 
 
 class Vocoder(nn.Module):
-    """Turns log-mel spectrograms into waveforms. In shapes, `stereo` is the audio channels, and `bins` the STFT's frequencies."""
+    """Turns log-mel spectrograms into waveforms.
+
+    Shapes: T spectrogram frames; N audio samples; `bins` STFT frequencies; `stereo` audio channels; C is B * stereo.
+    """
 
     def __init__(self, config: VocoderConfig) -> None:
         super().__init__()
         self.config = config
         blocks = (ResidualBlock(config.width) for _ in range(config.blocks))
+        # The layers map the mel bands to the `window // 2 + 1` bins of the STFT.
         self.layers = nn.Sequential(
             nn.Conv1d(config.bands, config.width, 5, padding=2), *blocks, nn.Conv1d(config.width, config.window // 2 + 1, 1)
         )
