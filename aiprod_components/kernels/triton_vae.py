@@ -22,8 +22,9 @@ VALUES_PER_PROGRAM = 2048  # rows times padded channels
 #   x, new_rows        the new frames, and their number of rows
 #   past, past_rows    the earlier frames that a causal convolution has cached, and their number of rows
 #   joined, next_past  the outputs: the past frames followed by the activated new frames, and the last `past_rows` of these
-#   gamma, scale       the norm's weight, and sqrt(WIDTH)
-#   minimum            the norm's lower bound
+#   gamma              the weight of the RMSNorm
+#   scale              sqrt(WIDTH); a row's root mean square is its Euclidean length divided by `scale`
+#   minimum            a lower bound on that length, which prevents division by zero
 #   ROWS, BLOCK        the rows that one program computes, and WIDTH rounded up to a power of two
 @triton.jit(do_not_specialize=["new_rows", "past_rows"])
 def _activate_frames(

@@ -18,8 +18,8 @@ class LayerHooks:
 
     A `Change` is what one LoRA does to this layer, such as a low-rank update or an added bias.
 
-    With `lean`, low-rank changes of a linear layer use less memory bandwidth, but round differently. If the input is
-    larger than the weight, the changes are merged into a temporary copy of the weight. Otherwise each change's
+    With `lean`, low-rank changes of a linear layer use less memory bandwidth, but round differently. If the input has
+    many tokens, the changes are merged into a temporary copy of the weight. Otherwise each change's
     up-projection accumulates directly into the layer's output.
     """
 
@@ -42,6 +42,7 @@ class LayerHooks:
         is_dense = type(layer) is nn.Linear and weight.itemsize > 1 and weight.is_contiguous()  # not quantized
         are_mergeable = all(isinstance(change, LowRank | Bias) and len(scales) == 1 for change, scales in self.active)
         tokens = inputs[0].numel() // layer.in_features
+        # With too few tokens, the weight is larger than both the input and the output, so copying it does not pay.
         if not (is_dense and are_mergeable) or tokens < min(weight.shape):
             return
         merged = {"weight": weight, "bias": layer.bias}

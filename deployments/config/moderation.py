@@ -11,7 +11,7 @@ class ScorerArgs(BaseModel):
     """Configures a scorer of texts or images: a local `transformers` classifier or, if `url` is set, an OpenAI-style moderation server.
 
     model         the classifier's folder, or ORG/NAME on the hub; with `url`, the model's name on that server
-    refuse        maps labels to thresholds; a score at or above its threshold is refused, and so is what the server at `url` flags
+    refuse        maps labels to thresholds; content is refused if a label's score reaches its threshold, or if the server flags it
     url           the server's address, ending in /v1
     key_variable  the environment variable with the server's API key
     timeout_s     seconds for the server to score one text or image; a local classifier counts as hung after ten times as long

@@ -39,7 +39,8 @@ VALUE_PATTERNS = {
     "size": re.compile(r"\d+x\d+"),
     "input_reference": re.compile(rf"https?://\S+|.+{IMAGE_ENDING}", re.IGNORECASE),
 }
-# Matches `--name`, and its value if that is in quotes. Dashes inside the quotes do not start another option.
+# Matches `--name` at the start of the text, or after whitespace, a comma or a semicolon. The name may not end in a hyphen.
+# A value in quotes is matched too, as in `--n "dull --flat"`, so that its hyphens do not start another option.
 OPTION = re.compile(r"""(?<![^\s,;])--(?P<name>[A-Za-z][\w-]*+)(?<!-)(?:[\s=]+(?P<quoted>"[^"]*"|'[^']*')(?!\S)|(?![^\s=]))""")
 # Two hyphens can also be a dash in a sentence. A `--word` is taken as prose if the text after it matches ASIDE or TWO_WORDS.
 ASIDE = re.compile(r"[^-\d]{0,200}[^\W\d]--(?!\w)")  # words up to closing dashes, as in "the sea --calm and blue-- at dawn"

@@ -37,8 +37,10 @@ from aiprod_components.tensors import Frames as Pixels
 from aiprod_components.tensors import Latents
 from aiprod_components.values import VideoShape
 
-NUM_SAMPLE_VIDEOS = 4  # a video is generated for this many held-out captions; if FVD is computed, for every measured span
-MAX_PAIRED_SPANS = 64  # max number of spans to measure if FVD or LPIPS is computed; otherwise HELD_OUT_SPANS applies
+# A video is generated from the captions of this many spans. If FVD is computed, every measured span gets a video.
+NUM_SAMPLE_VIDEOS = 4
+# Max number of spans to measure if FVD or LPIPS is computed. Otherwise the limit is that of validation, HELD_OUT_SPANS.
+MAX_FVD_LPIPS_SPANS = 64
 
 
 class Similarity(NamedTuple):
@@ -140,7 +142,7 @@ def measure_quality(run: ModelRun, reader: FrameReader, watcher: Watcher) -> Qua
     recipe = run.recipe
     folder = run.folder / SAMPLES
     examiner = Examiner(run.output, device=torch.device(recipe.device), is_small=recipe.offloaded)
-    spans = pick_varied_spans(run.footage.held_out, MAX_PAIRED_SPANS if recipe.i3d or recipe.alexnet else HELD_OUT_SPANS)
+    spans = pick_varied_spans(run.footage.held_out, MAX_FVD_LPIPS_SPANS if recipe.i3d or recipe.alexnet else HELD_OUT_SPANS)
     for file in (file for kind in ("true", "decoded", "made") for file in (folder / kind).glob("*")):
         if file.stem.isdigit():
             file.unlink()

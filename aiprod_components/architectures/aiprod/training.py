@@ -29,9 +29,9 @@ MINIATURE_DEFAULTS = Defaults(
     learning_rate=1e-3, batch=4, repeats_per_clip=200, min_steps=300, max_steps=2000, checkpointing=False, uses_muon=True
 )
 # The defaults for teaching the miniature a new trigger word.
-# - The learning rate is lower, because the word gets LoRA matrices of its own, and the rest needs to change little.
+# - The learning rate is lower. The word gets LoRA matrices of its own, so the rest of the model needs to change little.
 # - `composition` shifts the training noise levels upwards, and `noise_spread` widens their distribution. The prompt
-#   decides shapes and colours at levels from 0.8 to 0.99, which would otherwise rarely be drawn.
+#   decides shapes and colours at noise levels from 0.8 to 0.99, and training would otherwise rarely sample those levels.
 NEW_WORD_DEFAULTS = replace(MINIATURE_DEFAULTS, learning_rate=3e-4, rank=8, repeats_per_clip=80, composition=1.0, noise_spread=1.6)
 # A file of prompts without the new word. Training keeps the model's behaviour on these prompts as it was.
 ORDINARY_PROMPTS = SHIPPED_WEIGHTS.with_name("ordinary_prompts.txt")
@@ -61,6 +61,7 @@ class AiprodNetwork:
         sound: Float[Tensor, "B L C"] | None = None,
         extra_inputs: Mapping[str, Tensor] = NO_EXTRA_INPUTS,
     ) -> Float[Tensor, "B N C"]:
+        """Return the predicted velocity of each of the N tokens of `noisy`. `families/training.py` explains the arguments."""
         # This network is trained without audio. A recipe that asks for audio is refused before training starts.
         assert sound is None, "planning refuses audio for this network"
         tokens = tokens_of(

@@ -53,7 +53,7 @@ def load_transformer(family: ModularFamily, name: str, *, device: torch.device) 
         if family.kind.speedups is not None and family.sparsity:
             family.kind.speedups.load().attend_sparsely(transformer, family.sparsity)
         # With `offload: conditioning`, the layers that compute the AdaLN modulations stay in RAM, and `Modulations`
-        # moves the rest to the device (see `h3_modulations.py`).
+        # moves the rest to the device (see `h3_modulations.py`). `kind.precomputed` names those layers, if the model has any.
         if family.options.offload == CONDITIONING_OFFLOAD and family.kind.precomputed is not None:
             check_device(family.options, device)
             prepare_transformer(transformer, family.options.changed(offload="none"), device=device, move_to_device=False)

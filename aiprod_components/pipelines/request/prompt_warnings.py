@@ -17,7 +17,8 @@ SYNTAX = {
     # <lora:name:0.8>, and embedding:name
     r"(?i:<(lora|lyco|hypernet):[^<>]{1,200}>)": "name a LoRA in loras",
     r"\bembedding:[\w.-]+": "embeddings are not supported; describe it in words",
-    # Command-line options, such as --ar 16:9, --style raw or --no text
+    # Command-line options. `(?<![^\s,;])` means: at the start of the text, or after whitespace, a comma or a semicolon.
+    # The four patterns match, for example: --w 832, —ar16:9, --style raw, and --no text.
     r"(?<![^\s,;])--[A-Za-z][A-Za-z_-]{0,30}[ =]\d[\d:.x]*(?![\w-])": SETTINGS_HINT,
     r"(?<![^\s,;])(--|—|–)(ar|fps|seed|steps|cfg|motion) ?\d[\d:.]*": SETTINGS_HINT,
     r"(?<![^\s,;])--(style \w+|raw|tile|loop|niji|turbo|video)(?=\s*$|\s+--)": SETTINGS_HINT,
