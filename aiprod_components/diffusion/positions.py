@@ -15,8 +15,8 @@ def grid_positions(video: VideoShape, *, grid: LatentGrid) -> Float[Tensor, "N 3
     frame covers a group of `grid.time` video frames.
     For example, if `grid.time` is 8, the latent frames cover the video frames 0, 1 to 8, 9 to 16, and so on.
     """
-    _, frames, height, width = grid.shape_of(video)
-    index = torch.arange(frames, dtype=torch.float32)
+    _, latent_frames, height, width = grid.shape_of(video)
+    index = torch.arange(latent_frames, dtype=torch.float32)
     # For each latent frame: the index of the first video frame that it covers, and the number of frames that it covers.
     first_of_group = (index - 1).clamp(min=0) * grid.time + (index > 0)
     size_of_group = torch.where(index > 0, float(grid.time), 1.0)

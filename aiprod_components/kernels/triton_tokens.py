@@ -38,9 +38,10 @@ def _group_of(token, groups, group_tokens):
 
 # The parameters of the next kernel:
 #   total               output: x + gate * update
-#   normal              output: that sum after normalization, multiplied by `weight` and by 1 + scale, plus shift
+#   normal              output: normalize(total) * weight * (1 + scale) + shift
 #   gate, shift, scale  tables with one row for each group of tokens (see `_group_of`)
-#   *_step, *_tokens    for each of these tables: the stride between its rows, and the number of tokens in a group
+#   *_step              the stride between the rows of a table, such as `gate_step` for `gate`
+#   *_tokens            the number of consecutive tokens that share a row of that table, if `groups` is None
 #   KIND                the normalization: "layer", "rms" or "none"
 #   WIDTH, BLOCK        the channels of a token, and that number rounded up to a power of 2
 @triton.jit(do_not_specialize=["gate_tokens", "shift_tokens", "scale_tokens"])

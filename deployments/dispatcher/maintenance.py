@@ -28,12 +28,14 @@ REAP_SECONDS = 2.0  # take back jobs whose leases have expired
 SWEEP_SECONDS = 30.0  # delete expired data, and fail jobs that no dispatcher can run
 DELIVERY_SECONDS = 1.0  # deliver webhooks
 CLEARING_SECONDS = 3600.0  # delete files that no database row refers to
-PUBLISHING_SECONDS = 1.0  # publish the pending work for autoscaling
-# To publish the pending work, a dispatcher reads the whole job queue, which is slow if the queue is long. So the pause
-# afterwards is PUBLISHING_PAUSE_FACTOR times the duration of the publishing, up to MAX_PUBLISHING_PAUSE_SECONDS.
+PUBLISHING_SECONDS = 1.0  # publish the pending work for autoscaling; this is the minimum interval
+
+# To publish the pending work, a dispatcher reads the whole job queue, which is slow if the queue is long. So the interval
+# grows to PUBLISHING_PAUSE_FACTOR times the duration of the last publishing, up to MAX_PUBLISHING_PAUSE_SECONDS.
 # That maximum is well below the autoscaling setting `stale_seconds`, the age at which published figures are ignored.
 PUBLISHING_PAUSE_FACTOR = 30
 MAX_PUBLISHING_PAUSE_SECONDS = 6.0
+
 DELIVERY_RETENTION_SECONDS = 7 * 86_400.0  # how long the records of webhook deliveries are stored
 
 log = logger(__name__)

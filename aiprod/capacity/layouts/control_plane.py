@@ -23,7 +23,8 @@ INGRESS_JOB_SECONDS = 0.069
 INGRESS_POLL_SECONDS = 0.007
 TARGET_UTILIZATION = 0.5  # each ingress and dispatcher can use one CPU core; the plan uses this fraction of it
 MIN_REPLICAS = 2  # so that the API survives the loss of one replica
-# At most one API replica per this many GPUs; otherwise a tiny model would get dozens of API pods for one GPU.
+# An API pod runs one ingress and one dispatcher. Plan at most one such pod per this many GPUs; otherwise a tiny model
+# would get dozens of API pods for one GPU.
 GPUS_PER_API_REPLICA = 2
 HEADROOM = 2  # the API's limits allow this many times the planned throughput
 QUEUED_SECONDS = 60  # one tenant may queue as many jobs as the layout finishes in this many seconds

@@ -19,11 +19,11 @@ def layout_of(inputs: Tensor, weight: Tensor) -> torch.memory_format:
 
 def workspace(inputs: Tensor, weight: Tensor, result: Tensor) -> int:
     """Return the peak bytes that a convolution holds beyond its input, its weights and its result."""
-    # The numbers passed to `_blocked` are channel axes. A weight has output channels on axis 0 and input channels on
-    # axis 1. The input and the result have their channels on axis 1.
     layout = layout_of(inputs, weight)
     # PyTorch first copies the input and the weights into that format, unless they have it already.
     converted = sum(each.nbytes for each in (inputs, weight) if not each.is_contiguous(memory_format=layout))
+    # `_blocked(tensor, *axes)` is the size of a copy whose channel axes are blocked. A weight has output channels on
+    # axis 0 and input channels on axis 1. The input and the result have their channels on axis 1.
     if layout == torch.channels_last_3d:  # oneDNN uses input and result in place, and copies only the weights
         return converted + _blocked(weight, 0)
     # Otherwise it makes blocked copies of input and weights. An input with fewer channels than a block needs no copy.

@@ -29,8 +29,8 @@ Size = tuple[int, int, int]  # frames, height, width
 LARGE_SIZE: Size = (49, 480, 832)  # the video size that is used on a CUDA GPU
 CHANNELS = 16  # latent channels
 SPATIAL_COMPRESSION = 8  # the VAE's spatial compression: pixels per latent along each side
-# The tolerated error, relative to the size of the output. The decoded pixels vary by 20 to 30 levels out of 255, so this
-# tolerance means a PSNR of 50 dB or more.
+# The tolerated error, relative to the magnitude of the output. Decoded pixels deviate from mid-grey by 20 to 30 levels
+# out of 255. So the error may be at most 0.025 x 30 = 0.75 levels, which is a PSNR of 50 dB.
 TOLERANCE = 0.025
 # The tolerance for comparing a whole decode with a tiled one. The checks use random weights, with which a pixel depends on
 # latents beyond the tiles' overlap. That alone causes an error of about 0.1.
@@ -62,6 +62,7 @@ def _encode(family: Family, size: Size, device: torch.device) -> StageRun:
 
     def encode() -> Tensor:
         call = fill(image_step.call, {prompt_step.name: embeds})
+        # The result is an `EncodedImage`. Its second item lists the outputs of the VAE, and there is only one here.
         _, (latents,) = stage.run(call, NoProgress()).open(CPU)
         return latents
 

@@ -32,10 +32,12 @@ EXAMPLES = Path(__file__).parents[3] / "aiprod/capacity/miniature"  # in a check
 # The defaults of --times, --pools and --slo.
 TIMES = EXAMPLES / "times.yaml"
 POOLS = EXAMPLES / "pools.yaml"
-SLO = "p95=60s"
+SLO = "p95=60s"  # applies only if the file of --pools assigns stages to pools; otherwise there is no default goal
 SLO_HELP = f"The latency to keep, such as p95=60s,p50=20s. [default: {SLO} for pools that name their stages]"
-# In --gpus, the path of a file that `aiprod doctor --gpu` has written can stand in place of a GPU's name.
-GPUS_HELP = "The GPUs to lay out, such as H100:8,L4:2, or H100:8@2.50 with a price. A report of `doctor --gpu` can replace a name."
+GPUS_HELP = (
+    "The GPUs to lay out, such as H100:8,L4:2, or H100:8@2.50 with a price. "
+    "In place of a GPU's name, you can give the path of a report that `aiprod doctor --gpu` has written."
+)
 
 capacity = group("capacity", help="Place models on GPUs, or plan the replicas that meet a latency goal.")
 

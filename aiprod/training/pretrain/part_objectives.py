@@ -57,7 +57,10 @@ MAX_PREFETCHED_BATCHES = 4
 
 
 class Trainable(Protocol):
-    """Trains one part, with `folder` for its files, and returns the part's metrics on held-out clips."""
+    """Trains one part, with `folder` for its files, and returns the part's metrics on held-out clips.
+
+    `watch` is called with the number of finished training steps. `observer` gets the warnings and the logged metrics.
+    """
 
     def train(self, folder: Path, *, watch: Callable[[int], None], observer: Observer) -> StepMetrics: ...
 

@@ -56,8 +56,9 @@ class PhaseSampler:
         model = recipe.sized.model
         self._objective = objective
         self._folder = folder
-        # `Teacher` is written for distillation, but serves here as a plain sampler with guidance.
-        # Its last argument is the fraction of videos that start from a given first frame.
+        # `Teacher` is written for distillation, but serves here as a plain sampler with guidance. It takes
+        # TEACHER_STEPS_PER_STEP Euler steps from each of the `distilled_sigmas` to the next.
+        # The 0.0 is the fraction of videos that start from a given first frame.
         self._teacher = Teacher(
             objective.model, objective.prompts, model.distilled_sigmas, TEACHER_STEPS_PER_STEP, model.guidance_scale, 0.0
         )

@@ -34,5 +34,6 @@ class Upsampler:
     def _network(self, name: str) -> nn.Module:
         """Return the network of this name, and load it if necessary. Models in one process share identical networks."""
         if name not in self._networks:
-            self._networks[name] = load_shared(self._family, "upsampler", name, device=self._device)
+            stage = "upsampler"
+            self._networks[name] = load_shared(self._family, stage, name, device=self._device)
         return self._networks[name]

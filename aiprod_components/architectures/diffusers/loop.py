@@ -1,14 +1,14 @@
 """Run the denoising loop of a diffusers pipeline one step at a time, so that requests can be batched and preempted.
 
 Between two steps, a request is plain data (`LoopState`). Diffusers offers only the whole loop, so each step calls the
-pipeline anew and fast-forwards it. For example, with three iterations finished:
+pipeline anew and fast-forwards it. For example, with three steps finished:
 
-1. Iterations 1 and 2 are skipped, by making the pipeline's `interrupt` property return True.
-2. Iteration 3 is replayed without the transformer. Our replacement for `scheduler.step` returns the saved result, and
-   restores the states of the scheduler and the random generator.
-3. Iteration 4 is computed, and then we abort the pipeline's call.
+- Steps 1 and 2 are skipped, by making the pipeline's `interrupt` property return True.
+- Step 3 is replayed without the transformer. Our replacement for `scheduler.step` returns the saved result, and
+  restores the states of the scheduler and the random generator.
+- Step 4 is computed, and then we abort the pipeline's call.
 
-After the final iteration, the call is not aborted until it reaches `vae.decode`.
+After the final step, the call is not aborted until it reaches `vae.decode`.
 """
 
 import itertools
@@ -48,10 +48,10 @@ class LoopState:
     - `carried`: what the next step needs from the last step: the transformer's prediction, the scheduler's output and
       state, the random generator's state, and the guidance difference if it is reused.
     - `result`: after the final step, the positional and keyword arguments of `vae.decode`.
-    - `drawn`: initial noise that was drawn on the host before the first step, for the pipeline's `latents` argument,
-      and the generator's state after drawing it.
-    - `prepared`: the initial noise from the pipeline's `prepare_latents`, and the generator's state after that call.
-      Later steps reuse both instead of drawing the noise again.
+    - `drawn`: before the first step, the initial noise and the generator's state after drawing it. Only Wan's noise is
+      drawn ahead like this, on the host. The first step passes the noise to the pipeline as `latents`.
+    - `prepared`: replaces `drawn` from the first step on. It has the initial noise from the pipeline's `prepare_latents`,
+      and the generator's state after that call. Later steps reuse both instead of drawing the noise again.
     - `predicted_clean`: the clean latents that the last step predicted, for previews and drafts.
     - `cached`: the residuals that the transformer's blocks added in earlier passes. Step skipping reuses these residuals
       instead of computing the blocks.

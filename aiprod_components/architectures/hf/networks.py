@@ -24,7 +24,8 @@ ATTENTION_IMPLEMENTATION = "sdpa"
 # Matches the weights of the gate layers that Video Sparse Attention adds. Dense attention does not use these layers,
 # so problems with their weights are ignored.
 UNUSED_GATE_LAYERS = re.compile(r"\.to_gate_compress\.")
-# The libraries load a checkpoint even if its weights do not fit, and only list the problems. We raise an error with these messages.
+# The libraries load a checkpoint even if its weights do not fit, and only return lists of the problems.
+# For each such list, this is the message of the error that `load_network` raises. {name} is a weight's name.
 LOAD_ERRORS = {
     "missing_keys": "lacks {name}, which would be random numbers",
     "unexpected_keys": "holds {name}, for which its config.json has no place",

@@ -1,7 +1,7 @@
 """Move a loaded network to its device, applying the options `precision` (FP8) and `offload`.
 
 With `precision: float8`, weights are stored in FP8, but are converted back for each matmul. With `float8_products`, the matmuls
-of the transformer's blocks run in FP8 too. A layer that is exempt from quantization keeps its dtype, and is called "wide".
+of the transformer's blocks run in FP8 too. Some layers are exempt from quantization; they "stay wide", in their original dtype.
 
 With `offload: group`, weights stay in RAM and are copied to the GPU as they are needed. `offload: conditioning` offloads only
 what a video needs once, such as the text encoder.
@@ -24,8 +24,8 @@ from aiprod_components.kernels.quantized import QuantizedLinear
 def check_device(options: ComputeOptions, device: torch.device) -> None:
     """Raise UnsupportedOptionError for options that the device does not support.
 
-    `float8` works on GPUs without FP8 matmuls, since weights are dequantized before use. `float8_products` works on a CPU
-    for the same reason, but a CUDA GPU must have FP8 matmuls.
+    `float8` works on GPUs without FP8 matmuls, since weights are dequantized before use.
+    `float8_products` needs FP8 matmuls on a CUDA GPU. On a CPU, those matmuls are emulated in FP32.
     """
     if options.offload in (GROUP_OFFLOAD, CONDITIONING_OFFLOAD) and device.type != "cuda":
         raise UnsupportedOptionError(

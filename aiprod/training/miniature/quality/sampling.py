@@ -39,7 +39,8 @@ STOCHASTIC_SAMPLERS = ("euler_ancestral",)  # these samplers add noise, so they 
 # Spatio-temporal guidance (STG) steers away from a pass that skips a block. Skipping the miniature's first block works best.
 STG_GUIDANCE = Guidance(stg_scale=1.0, stg_blocks=(0,))
 # Adaptive projected guidance (APG) with its authors' parameters: no component along the prediction, and negative momentum.
-# `threshold` limits the RMS of the conditional minus the unconditional prediction, which is about 0.1 to 0.4 at high noise.
+# `threshold` limits the RMS of the conditional minus the unconditional prediction. Without a limit, that RMS is about
+# 0.1 to 0.4 at high noise.
 PROJECTION = Projection(parallel=0.0, threshold=0.05, momentum=-0.5)
 # The kinds of guidance that are compared, by their name in the report.
 GUIDERS = {
@@ -54,8 +55,9 @@ GUIDERS = {
     "APG 6": Guidance(6.0, projection=PROJECTION),
 }
 # The metrics that the result tables show. A judge checks each attribute that a prompt names, such as the object's colour.
-# "attributes_right" is the fraction of attributes that match, where a blurred or distorted video matches none.
-# "attributes_legible" is that fraction without this penalty. "all_right" is the fraction of videos without any mistake.
+# - "attributes_legible": the fraction of attributes that match.
+# - "attributes_right": the same, but all attributes of a blurred or distorted video count as wrong.
+# - "all_right": the fraction of videos without any mistake.
 SCORES = ("attributes_legible", "attributes_right", "all_right")
 
 
