@@ -21,18 +21,24 @@ HEAD_WIDTH = 128  # head width of the trial inputs, as in Wan
 
 # The `_*_trial` functions build test arguments for `attend_blocks`, on which its Triton kernel is checked (see `fused.py`).
 # `noise(*shape)` returns a random tensor. `topk(2)` of such a tensor picks two random key blocks for each query block.
-# A check compares samples along the dimension of length `tokens`, so those entries must be independent of each other.
-# In attention only the batch rows are independent, so `tokens` is used as the batch size here.
+# The argument `tokens` is used as the batch size here, not as the sequence length. The reason: with very large inputs, the GPU
+# check recomputes only a few of the `tokens` entries. So those entries must be independent, which in attention only batch rows are.
 def _padded_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
     """Return a case with three padded key blocks of 64, 4 and 48 keys. Each query block attends to two of them."""
     q, k, v = (noise(tokens, 3 * KEY_BLOCK, 1, HEAD_WIDTH) for _ in range(3))
-    return q, k, v, noise(tokens, 1, 3, 3).topk(2).indices, torch.tensor([KEY_BLOCK, 4, 48], device=q.device), KEY_BLOCK
+    chosen = noise(tokens, 1, 3, 3).topk(2).indices  # 1 head, 3 query blocks, 3 key blocks
+    sizes = torch.tensor([KEY_BLOCK, 4, 48], device=q.device)
+    queries_per_block = KEY_BLOCK
+    return q, k, v, chosen, sizes, queries_per_block
 
 
 def _cut_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
-    """Return a case whose token count is no multiple of the block size, so that the last blocks have only 9 tokens."""
+    """Return a case whose sequence length is no multiple of the block size, so that the last blocks have only 9 tokens."""
     q, k, v = (noise(tokens, 2 * KEY_BLOCK + 9, 2, HEAD_WIDTH) for _ in range(3))
-    return q, k, v, noise(tokens, 2, 2, 3).topk(2).indices, torch.tensor([KEY_BLOCK, KEY_BLOCK, 9], device=q.device), 2 * KEY_BLOCK
+    chosen = noise(tokens, 2, 2, 3).topk(2).indices  # 2 heads, 2 query blocks, 3 key blocks
+    sizes = torch.tensor([KEY_BLOCK, KEY_BLOCK, 9], device=q.device)
+    queries_per_block = 2 * KEY_BLOCK
+    return q, k, v, chosen, sizes, queries_per_block
 
 
 @fused("triton_block_attention", _padded_trial, _cut_trial)

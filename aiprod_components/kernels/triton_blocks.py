@@ -23,8 +23,8 @@ LAYER_EPSILON = 1e-5  # the default of `F.layer_norm`
 RMS_EPSILON = torch.finfo(torch.float32).eps
 
 
-# `x` is the block's input, and `h` is its hidden state before the last layer, whose output is `update`. `h` contains `x`
-# once already, and `weight` says how much more of `x` to add.
+# `x` is the block's input. `h` is the hidden state before the block's last layer, and `update` is that layer's output.
+# Through the residual connections, `h` contains `x` once already. So to weight `x` by 0.9 in the output, `weight` is -0.1.
 # `gate` has one row for each group of `gate_tokens` consecutive tokens; its rows are `gate_step` values apart.
 # `WIDTH` is the number of channels of a token, and `BLOCK` is `WIDTH` rounded up to a power of 2.
 @triton.jit(do_not_specialize=["gate_tokens"])
@@ -39,6 +39,7 @@ def _block_output(x, h, update, out, gate, gate_step, gate_tokens, weight, WIDTH
 
 
 # `x` holds either one tensor, or queries and keys together; `PARTS` is then 1 or 2. Each part has `HEADS` heads.
+# `weights` has one row of RMSNorm weights for each part.
 # Tokens are `token_step` values apart in `x`. `HALF` is half a head's width: RoPE pairs channel i with channel i + HALF.
 # `HEADS_BLOCK` is `PARTS * HEADS` and `HALF_BLOCK` is `HALF`, each rounded up to a power of 2.
 @triton.jit

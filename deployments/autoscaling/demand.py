@@ -24,7 +24,8 @@ class Rates:
     """Tracks seconds per unit of work, by family and stage, as a moving average over finished calls."""
 
     floor: float = FLOOR_SECONDS  # min estimate for a call, in seconds
-    # By (family, stage): two moving averages, the seconds per call and the units per call. Their ratio is the rate.
+    # Maps (family, stage) to (seconds per call, units per call). Each value is a weighted sum over past calls: their moving average.
+    # The ratio of the two values is the rate.
     _sums: dict[tuple[str, str], tuple[float, float]] = field(default_factory=dict)
 
     def note(self, family: str, stage: str, *, units: float, seconds: float) -> None:

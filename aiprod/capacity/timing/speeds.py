@@ -21,11 +21,12 @@ MASKED_BACKEND = "masked"  # the backend that torch chooses for attention with a
 TRITON_BACKEND = "flash"
 
 # Inside a network, kernels are slower than in isolation. They reach these fractions of the isolated FLOP/s and memory bandwidth.
-# Both values were fitted to published times. So was Blackwell's default entry in ATTENTION_FRACTIONS.
+# Both values were fitted to published times.
 ARITHMETIC_EFFICIENCY = 0.85
 BANDWIDTH_EFFICIENCY = 0.59
 
 # The speed of each attention backend in isolation, as a fraction of the GPU's sustained 16-bit matmul speed.
+# "sage" can exceed 1 because it computes in 8 bits. Blackwell's default entry was fitted to published times.
 ATTENTION_FRACTIONS: Mapping[Generation, Mapping[str, float]] = {
     "Ampere": {DEFAULT_BACKEND: 0.77, "flash": 0.77, "efficient": 0.48},
     "Ada": {DEFAULT_BACKEND: 0.9, "flash": 0.9, "efficient": 0.57, "sage": 1.9},
@@ -36,7 +37,7 @@ ATTENTION_FRACTIONS: Mapping[Generation, Mapping[str, float]] = {
 }
 CONVOLUTION_FRACTION = 0.875  # the speed of convolutions, also as a fraction of the sustained 16-bit matmul speed
 FLOAT8_FRACTION = 0.9  # if 16-bit matmuls reach 70% of their peak speed, FP8 matmuls reach 0.9 * 70% of theirs
-COPY_FRACTION = 0.9  # the fraction of the data sheet's GPU memory bandwidth that a kernel reaches in isolation
+BANDWIDTH_FRACTION = 0.9  # the fraction of the data sheet's GPU memory bandwidth that a kernel reaches in isolation
 
 MIN_SECONDS = 5e-6  # the shortest time of any GPU kernel
 COPY_SPEED = 10e9  # assumed bytes a second for copies to the GPU from RAM that is not pinned
@@ -96,4 +97,4 @@ def speeds_of_sheet(peaks: Mapping[Precision, float], *, bandwidth: float, susta
     if "float8" in products:
         products["float8"] *= FLOAT8_FRACTION
     attention = {backend: fraction * products["16 bits"] for backend, fraction in ATTENTION_FRACTIONS[generation].items()}
-    return Speeds(products, attention, CONVOLUTION_FRACTION * products["16 bits"], COPY_FRACTION * bandwidth)
+    return Speeds(products, attention, CONVOLUTION_FRACTION * products["16 bits"], BANDWIDTH_FRACTION * bandwidth)

@@ -49,7 +49,8 @@ class UpsamplerObjective(Objective[UpsamplerRecipe, LatentUpsampler]):
     def prepare(self) -> None:
         """Fit the linear map, if the upsampler has one and is trained from scratch."""
         if self.recipe.model.linear_map and self.recipe.start_from is None:
-            # The fit decodes and encodes with the VAE's linear code, its PCA of pixel blocks (`linear_code.py`).
+            # The "linear code" is a part of the VAE that encodes blocks of pixels by PCA (`linear_code.py`).
+            # The fit uses it to convert between latents and frames.
             linear_code = load_model(VideoVAE, VideoVAEConfig, self.workspace.weights / "vae").linear
             if linear_code is None or self.model.steps != (1, 2, 2):  # the upsampling factors of time, height and width
                 message = "model.linear_map is for doubling the sides of a VAE with a linear code; leave it out"

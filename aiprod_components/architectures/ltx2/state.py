@@ -30,8 +30,8 @@ from aiprod_components.values import LatentGrid, VideoShape
 # The channels and mel bins of an audio latent.
 AUDIO_CHANNELS = 8
 AUDIO_BINS = 16
-# The inputs of a forward pass whose results the block cache holds (`stages/block_cache.py`):
-# the number of the sampler step, the video tokens, the audio tokens and the noise level.
+# The inputs of a forward pass: the number of the sampler step, the video tokens, the audio tokens and the noise level.
+# The block cache (`stages/block_cache.py`) is too large for a checkpoint, so a resumed request recomputes it from such inputs.
 PassInputs = tuple[int, Tensor, Tensor, Tensor]
 
 
@@ -39,7 +39,7 @@ PassInputs = tuple[int, Tensor, Tensor, Tensor]
 class PinnedTokens:
     """Pins tokens to given clean values, such as those of an input image. A `strength` of 1 fixes a token, and 0 leaves it free."""
 
-    strength: Float[Tensor, "1 S 1"]
+    strength: Float[Tensor, "1 S 1"]  # S is the number of tokens
     clean: Float[Tensor, "1 S C"]
 
     def to(self, device: torch.device) -> "PinnedTokens":
@@ -64,6 +64,7 @@ class Stream:
         return self._step(sampling, sigma, next_sigma, generator=generator)
 
     def _step(self, sampling: Sampling, sigma: Tensor, following: Tensor, *, generator: torch.Generator) -> Step:
+        """Start a sampler step from the noise level `sigma` to the noise level `following`."""
         return SAMPLERS[sampling.sampler](
             self.x,
             sigma=sigma,

@@ -26,9 +26,9 @@ from aiprod_components.values import InputImage, VideoShape
 CONNECT_SECONDS = 5.0
 RESPONSE_SECONDS = 60.0
 TIMEOUT = httpx2.Timeout(RESPONSE_SECONDS, connect=CONNECT_SECONDS)
-BUSY_STATUSES = (429, 503)  # statuses that mean the server is full or still loading, and has not started a job
-DELETE_LATER_STATUS = 409  # the status with which a server refuses to delete a job for now
-AUTH_ERROR_STATUSES = (401, 403)  # statuses that mean the API key is missing or wrong
+BUSY_STATUSES = (429, 503)  # HTTP statuses that mean the server is full or still loading, and has not started a job
+DELETE_LATER_STATUS = 409  # the HTTP status with which a server refuses to delete a job for now
+AUTH_ERROR_STATUSES = (401, 403)  # HTTP statuses that mean the API key is missing or wrong
 FAILED_JOB_STATUSES = ("failed", "cancelled", "canceled", "deleted", "expired")  # job statuses that mean it ended without a video
 MAX_QUOTED_CHARACTERS = 500  # characters of the server's error message that we quote
 MAX_LISTED_JOBS = 100  # jobs to list at once; FastVideo refuses a higher limit

@@ -18,7 +18,7 @@ from deployments.service.videos import VideoService
 
 @dataclass(frozen=True)
 class Access:
-    """Authorizes requests.
+    """Authorizes requests, normally by their API key.
 
     A server without API keys applies three checks instead:
 
@@ -34,6 +34,7 @@ class Access:
 
     @property
     def needs_keys(self) -> bool:
+        """Whether the server is known to require API keys. `Authenticator.needs_keys` also looks for newly created keys."""
         return self.service.authenticator.keys_required
 
     async def authorize(self, request: Request, scope: str, *, is_poll: bool) -> Caller:

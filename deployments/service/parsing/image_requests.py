@@ -39,7 +39,7 @@ class ImageFields(BaseModel, extra="allow", hide_input_in_errors=True):
     output_format: Annotated[Literal["png", "webp", "jpeg"], BeforeValidator(_read_format)] = "png"
     response_format: Literal["b64_json", "url"] = Field(default="b64_json", description="A `url` works for an hour, without an API key.")
     quality: Quality = Field(
-        default="auto", description="Sets `acceleration`: `regular` for `low` and `medium`, and `none` for `high` and above."
+        default="auto", description="`low` and `medium` set `acceleration` to `regular`. `high` and above set it to `none`."
     )
     background: Literal["auto", "opaque"] = "auto"
     moderation: Literal["auto", "low"] = Field(default="auto", description="Ignored: the server's operator configures moderation.")

@@ -74,7 +74,7 @@ class SlotClassifier(nn.Module):
         self.values = nn.ModuleList([nn.Linear(width, len(values) + 1) for values in SLOTS.values()])
 
     def read(self, embeds: Float[Tensor, "B S E"], mask: Bool[Tensor, "B S"]) -> list[Float[Tensor, "B V"]]:
-        """Return the logits of each slot's labels."""
+        """Return the logits of each slot's V labels. `embeds` has S tokens of width E for each caption."""
         scores = einsum(embeds, self.queries, "b s e, n e -> b n s").masked_fill(~mask[:, None], float("-inf"))
         gathered = scores.softmax(dim=-1).to(embeds.dtype) @ embeds
         return [layer(gathered[:, n]) for n, layer in enumerate(self.values)]
