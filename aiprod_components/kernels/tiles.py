@@ -19,12 +19,14 @@ from aiprod_components.kernels.fused import DrawRandom, fused
 Tiled = Float[Tensor, "B P H D"]  # tokens in tile order: batch x slots of all tiles x heads x head width
 TileMeans = Float[Tensor, "B H M D"]  # batch x heads x tiles x head width
 
-TRIAL_SIZES = (KEY_BLOCK, 4, 9)  # tokens in each tile of the trial inputs
+# Before a Triton kernel is used, it is checked on small random arguments, called a "trial" (see `fused.py`).
+TRIAL_SIZES = (KEY_BLOCK, 4, 9)  # a trial here has three tiles, with these numbers of tokens
 
 
-# The `_*_trial` functions build the arguments on which the Triton kernels are checked (see `fused.py`). The arguments
-# have 3 heads, and the tokens are shuffled by taking every fifth index. `tokens` sets the batch size, because a check
-# compares samples along that dimension, and only batch rows are independent of each other.
+# The next two functions build the trials. `noise(*shape)` returns a random tensor. The tensors have 3 heads, and the
+# indices advance in steps of 5, which shuffles the tokens.
+# Despite its name, `tokens` is the batch size here. The check of large inputs compares only a few slices of the dimension
+# that has this size. Those slices must not depend on each other, which is true only of batch rows.
 def _gathering_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
     x = noise(tokens, sum(TRIAL_SIZES), 3, HEAD_WIDTH)
     members = 5 * torch.arange(KEY_BLOCK * len(TRIAL_SIZES), device=x.device) % x.shape[1]
@@ -34,8 +36,9 @@ def _gathering_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
 def _add_coarse_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
     exact = noise(tokens, KEY_BLOCK * len(TRIAL_SIZES), 3, HEAD_WIDTH)
     slots = 5 * torch.arange(sum(TRIAL_SIZES), device=exact.device) % exact.shape[1]
-    # The two random tensors are `coarse` and `gate`.
-    return exact, noise(tokens, 3, len(TRIAL_SIZES), HEAD_WIDTH), noise(tokens, len(slots), 3, HEAD_WIDTH), slots
+    coarse = noise(tokens, 3, len(TRIAL_SIZES), HEAD_WIDTH)
+    gate = noise(tokens, len(slots), 3, HEAD_WIDTH)
+    return exact, coarse, gate, slots
 
 
 @fused("triton_tiles", _gathering_trial)

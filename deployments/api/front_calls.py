@@ -26,7 +26,8 @@ class FrontCalls:
     async def find_tenants(self, keys: Sequence[str]) -> Sequence[str | None]:
         """Return the tenant of each API key, or None for an invalid key."""
         # A server that requires no API keys has one tenant, so the database is not needed.
-        # A key that looks like a real API key (`SECRET`) is looked up all the same.
+        # A key that looks like a real API key (`SECRET`) is looked up all the same: the server's first key may have
+        # been created after this replica started.
         if not self._needs_keys and not any(map(SECRET.fullmatch, keys)):
             return [LOCAL_TENANT] * len(keys)
         return await in_database_thread(self._storage.keys.find_tenants, keys)

@@ -59,6 +59,7 @@ async def run_plan(
 
     The callbacks, in the order in which a step meets them:
     - `admit(deployment, cost)` is awaited before the step is sent. It returns a function to call when the call has ended.
+      `deployment` is the stage's full name, APPLICATION.DEPLOYMENT, and `cost` is the call's estimated work (`call_cost`).
     - `order(step)` builds the message for the stage.
     - `on_ended(step)` is called when the call has ended, even if the stage raised an error.
     - `on_result(step, result)` gets the results of the output step and of side steps such as moderation checks.

@@ -36,9 +36,10 @@ class CutFinder:
         if self._last is not None:
             change = float(np.abs(small - self._last).mean())
             self._times.append(seconds)
-            # A change up to the threshold below is no cut, and cannot keep a nearby cut from standing out by CUT_RATIO.
-            # So such a change needs no motion compensation.
-            self._changes.append(_motion_residual(self._last, small) if change > MIN_CUT_DIFFERENCE / CUT_RATIO else change)
+            # Motion compensation can only lower a change, and is skipped where the change is too small to matter.
+            # Such a change is no cut. Nor can it hide a nearby cut, since even the weakest cut is CUT_RATIO times as large.
+            can_matter = change > MIN_CUT_DIFFERENCE / CUT_RATIO
+            self._changes.append(_motion_residual(self._last, small) if can_matter else change)
         self._last = small
 
     def forget(self, *, before: float) -> None:
@@ -50,8 +51,9 @@ class CutFinder:
     def cuts(self) -> list[float]:
         """For each cut, the time of the first frame after it."""
         frame_seconds = float(np.median(np.diff(self._times))) if len(self._times) > 1 else 0.0
-        # The number of frames in NEARBY_SECONDS, but at least MIN_NEARBY and at most MAX_NEARBY.
-        nearby_frames = max(MIN_NEARBY, round(NEARBY_SECONDS / max(frame_seconds, NEARBY_SECONDS / MAX_NEARBY)))
+        min_frame_seconds = NEARBY_SECONDS / MAX_NEARBY  # with shorter frames, more than MAX_NEARBY would count as nearby
+        frames_in_nearby_seconds = round(NEARBY_SECONDS / max(frame_seconds, min_frame_seconds))
+        nearby_frames = max(MIN_NEARBY, frames_in_nearby_seconds)
         # For each frame, find the largest change among the nearby frames on both sides, without the frame itself.
         changes = np.pad(np.array(self._changes), nearby_frames)
         offsets = [offset for offset in range(2 * nearby_frames + 1) if offset != nearby_frames]

@@ -49,10 +49,14 @@ def find_meanings(scenes: Iterable[Scene], *, count: int, drop: float, rng: rand
             caption = write_caption(scene, language=language, rng=rng, drop=drop)
             counted = torch.zeros_like(totals)  # what this caption adds to the counts
             # An attribute of the scene's second object (`SECOND_SUFFIX`) counts like that of the first.
-            counted[[0, *(1 + VALUE_INDICES[slot.removesuffix(SECOND_SUFFIX), value] for slot, value in caption.attributes.items())]] = 1.0
+            stated_indices = (1 + VALUE_INDICES[slot.removesuffix(SECOND_SUFFIX), value] for slot, value in caption.attributes.items())
+            counted[[0, *stated_indices]] = 1.0
             totals += counted
             for word in {word.hash for word in words_in(caption.text)}:
                 by_word[word] = by_word[word] + counted if word in by_word else counted
     counts = torch.stack(list(by_word.values()))
     chosen = counts[:, 0].argsort(descending=True)[:count]
-    return Meanings(torch.tensor(list(by_word))[chosen], counts[chosen, 1:] / counts[chosen, :1] - totals[1:] / totals[0])
+    hashes = torch.tensor(list(by_word))[chosen]
+    probability_given_word = counts[chosen, 1:] / counts[chosen, :1]
+    probability_overall = totals[1:] / totals[0]
+    return Meanings(hashes, probability_given_word - probability_overall)

@@ -18,7 +18,9 @@ from aiprod_components.architectures.hf.placement import is_encoder
 Sizes = Mapping[str, Any]  # a network's constructor arguments
 NO_SIZES: Sizes = {}
 SLA_CONFIG_KEYS = {"attention_type", "sla_topk"}  # config keys that the model TurboWan adds for its sparse attention, SLA
-DEQUANTIZED_COPIES = 2  # dequantizing a weight (GGUF, or INT8 with ConvRot) takes memory for this many temporary copies
+# Dequantizing a weight takes memory for this many temporary copies. That holds for GGUF, and for ComfyUI's INT8 with
+# rotated columns ("ConvRot").
+DEQUANTIZED_COPIES = 2
 
 # Diffusers builds MiniMax-H3's audio VAE with the deprecated `weight_norm`. Hide the warning, since users cannot act on it.
 warnings.filterwarnings("ignore", r"`torch\.nn\.utils\.weight_norm` is deprecated", FutureWarning)
@@ -29,19 +31,19 @@ def build_network(library: str, kind: str, *, folder: Path | None = None, sizes:
 
     `library` is the package, such as "diffusers" or "transformers", and `kind` is the name of the network's class.
     """
-    network = network_class(library, kind)
+    cls = network_class(library, kind)
     default_dtype = torch.get_default_dtype()
     torch.set_default_dtype(dtype)
     try:
         if library == "transformers":
-            config_class = network.config_class
+            config_class = cls.config_class
             attention = {"attn_implementation": ATTENTION_IMPLEMENTATION}
             if folder is None:
-                built = network(config_class(**sizes, **attention))
+                built = cls(config_class(**sizes, **attention))
             else:
-                built = network(config_class.from_pretrained(folder, local_files_only=True, **attention))
+                built = cls(config_class.from_pretrained(folder, local_files_only=True, **attention))
         else:
-            built = network(**sizes) if folder is None else build_from_config(network, folder)
+            built = cls(**sizes) if folder is None else build_from_config(cls, folder)
     finally:
         torch.set_default_dtype(default_dtype)
     # Give each weight the dtype that loading would give it. Diffusers loads the layers in `_keep_in_fp32_modules` in

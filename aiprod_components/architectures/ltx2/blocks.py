@@ -41,8 +41,8 @@ def fuse_blocks(transformer: Any) -> None:
     for layer in transformer.modules():
         if hasattr(layer, "processor"):  # an attention layer
             layer.set_processor(LTX2Attention())
-    # Embed a timestep once for each group of tokens that share it, instead of once per token. The transformer's last norm
-    # still needs a row per token, and reads the output of `time_embed` at index 1.
+    # Embed a timestep once for each group of tokens that share it, instead of once per token.
+    # `time_embed` returns a tuple. Item 1 goes to the transformer's last norm, so that item is expanded to a row per token again.
     group_timesteps(transformer, transformer.time_embed, for_last_norm=1)
 
 

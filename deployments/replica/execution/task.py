@@ -44,8 +44,8 @@ from deployments.replica.progress import CallProgress
 from deployments.replica.sampler_checkpoints import SamplerCheckpoint
 from deployments.scheduling.job_priority import JobPriority
 
-# A job that may have crashed a replica is retried alone on a replica (`suspects.py`). If that isolation makes
-# a more urgent job wait, the call that is in the replica stops with this error message.
+# A job that may have crashed a replica is retried alone on a replica (`suspects.py`). So a running call can keep
+# the call of another job out of the replica. If the waiting job is more urgent, the running call stops with this error message.
 YIELDED_MESSAGE = "a replica tries one job at a time after a loss, and a more urgent one goes first"
 NO_ANSWER = object()  # returned in place of a result while the call still has sampler steps to take
 

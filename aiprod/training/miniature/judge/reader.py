@@ -28,7 +28,8 @@ from aiprod.training.miniature.judge.segmentation import downscale_frames, find_
 from aiprod.training.miniature.judge.tracker import BLUR_SIGMAS, SYMMETRY, Track, draw_shape, shape_area, track_objects
 from aiprod.training.miniature.world.scenes import MOTIONS, SIZES, SPEEDS
 
-# The max errors of a clean clip. Lengths are in frame heights, colours in 8-bit levels.
+# The following constants are the max errors of a clean clip. Lengths are in frame heights, colours in 8-bit levels.
+
 # The max distance of an object's colour from its colour in the renderer's palette.
 # A half-and-half blend with the background is at least 47 away, so such a blend is refused.
 MAX_COLOUR_ERROR = 36.0
