@@ -32,6 +32,7 @@ AMBIGUOUS_WORDS = "ba chan dim ei gun hindi mai mana net ní non nun ora pa sem 
 ADJACENT_NEGATIONS = frozenset(AMBIGUOUS_WORDS.split())
 NEGATIONS = frozenset((ENGLISH + OTHER_LATIN + OTHER_SCRIPTS).split())
 # Negations that are not single words: English n't, French n', and scripts without spaces.
+# The pattern searches normalized text, which has spaces around punctuation: "don't" has become "don ' t".
 NEGATION_PATTERN = re.compile(
     r"n ['’] t | n ['’] | instead of | rather than "
     r"|不|没|沒|无|無|禁止|避免|勿|别|別|唔|冇|ない|なし|なく|せず|ません|않|없|하지 마|ไม่|ห้าม|ບໍ່|មិន|គ្មាន|မပါ"

@@ -29,7 +29,7 @@ NEW = _new.group_by(jobs.c.family, jobs.c.work, jobs.c.deadline)
 # The number of a batch's lines that were read from its file, but are deferred for a later try.
 _deferred = select(func.count()).where(batch_lines.c.batch == batches.c.id, batch_lines.c.place == DEFERRED).scalar_subquery()
 # For each deadline of a running batch: the number of lines that have no job yet, and the seconds until the deadline.
-# These are the lines that are not read yet (`total - taken`), and the deferred lines.
+# A line has no job yet if it has not been read (there are `total - taken` such lines), or if it is deferred.
 UNREAD = (
     select(batches.c.deadline, func.sum(batches.c.total - batches.c.taken + _deferred), batches.c.deadline - Clock())
     .where(is_unfinished_batch, batches.c.outcome.is_(None), ~is_paused)

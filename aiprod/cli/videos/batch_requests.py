@@ -1,6 +1,6 @@
 """Define the requests of `aiprod batch`, one for each row of its input file.
 
-A request only refers to its media files. A file's content is loaded into memory for the upload.
+A request holds placeholders for its media files, so that a file's content need not stay in memory until its upload.
 The output folder stores a hash (digest) of each request, so that a rerun recognizes the rows that are done.
 """
 

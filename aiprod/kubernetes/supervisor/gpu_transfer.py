@@ -4,7 +4,7 @@ The cluster that receives GPUs is called "favoured". During a healthy upgrade, t
 Otherwise it is the active cluster (see `loop.py`). The other cluster is the "giving" cluster.
 
 To drain a cluster is to make it claim no more jobs, while it finishes its running jobs.
-An upgrade is given up when it has made no progress for `Service.deadline` seconds.
+An upgrade is given up when it has made no progress for `Service.deadline` seconds. (The class `Service` describes a RayService.)
 """
 
 from collections import Counter
@@ -21,7 +21,7 @@ from aiprod.kubernetes.supervisor.handover import Situation, choose_givers, coun
 SETTLE_SECONDS = 15.0  # the wait after freeing a GPU; Kubernetes' scheduler retries a waiting pod within 10 s
 DRAINING_DEADLINE_FACTOR = 6  # `Service.deadline` is this many times longer while a drained cluster still has jobs
 UNRESPONSIVE_SECONDS = 300.0  # a cluster whose head does not answer for this long loses its GPUs; its jobs are requeued
-# After an upgrade, the Kubernetes Service sends clients to the new cluster. Two waits follow that switch.
+# After an upgrade, Kubernetes routes the clients to the new cluster. Two waits follow that switch.
 ROUTING_SECONDS = 10.0  # time for all nodes to route new connections to the new cluster
 RECONNECT_SECONDS = 15.0  # time for keep-alive connections to move there, and for the metrics of Serve's proxies to show that
 

@@ -39,6 +39,6 @@ def _follow(server: ApiServer, path: str, selectors: Mapping[str, str], changed:
                 changed.set()
         except KubernetesError:
             # The error is not logged here. The woken supervisor makes its own requests, and logs the error if they fail too.
-            # They succeed if only the permission to watch is missing.
+            # The supervisor may lack just the permission to watch. Then its own requests succeed, and nothing is logged.
             changed.set()
         sleep(RETRY_SECONDS)

@@ -52,11 +52,12 @@ COLUMNS: dict[str, tuple[str, ...]] = {
     "mask": ("mask", "mask_path", "mask_video", "mask_file_name"),
 }
 # The accepted column names for the fields whose cells are file names: three from above, and `first_frame`.
+# A column such as `image` fits both `video` and `first_frame`. It names the clip itself only if no better `video` column exists.
 FILE_COLUMNS = {
     **{kind: COLUMNS[kind] for kind in ("video", "reference", "mask")},
     "first_frame": ("first_frame", "input_image", "reference_image", "image", "image_path", "image_file_name"),
 }
-SEVERAL_PARTS = re.compile(r"[\])]\s*,\s*[\[(]")  # matches a cell that lists several time ranges
+SEVERAL_PARTS = re.compile(r"[\])]\s*,\s*[\[(]")  # matches the "], [" between time ranges, in a cell such as "[0, 5], [9, 12]"
 MAX_SHOWN_COLUMNS = 12  # max number of ignored columns that a message to the user lists
 # Columns of further captions, such as caption_2.
 NUMBERED_CAPTION = re.compile(r"(caption|prompt|text)[ _.-]?\d+", re.IGNORECASE)

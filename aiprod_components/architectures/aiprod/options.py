@@ -19,15 +19,15 @@ from aiprod_components.families.options import (
 )
 from aiprod_components.kernels.attention_backends import ATTENTION_DESCRIPTION, ATTENTIONS, check_precision
 
-# The user documentation of two options below.
-# `precision` is the number format of the network's blocks. In the text, `aiprod` is the full-size model, as opposed to
-# the miniature, and a GPU that "multiplies" bfloat16 has tensor cores for it.
 PRECISION_HELP = (
-    "Of the blocks: float32, bfloat16 or float8. auto is bfloat16 for `aiprod` on a CUDA GPU that multiplies it, and else float32. "
-    "float8 stores their weights in FP8, and computes in bfloat16 on such a GPU, and else in float32."
+    "The number format of the network's blocks: float32, bfloat16, float8 or auto. "
+    "auto is bfloat16 for the full-size model `aiprod` on a CUDA GPU with tensor cores for bfloat16, and float32 otherwise. "
+    "float8 stores the blocks' weights in FP8. It computes in bfloat16 on such a GPU, and in float32 otherwise."
 )
-# `reference` turns off the optimizations that change rounding, which gives a baseline to compare results with.
-REFERENCE_HELP = "Compute without fused kernels and shared noise levels, in fixed VAE tiles, and take precision auto as float32."
+REFERENCE_HELP = (
+    "Turn off the optimizations that change rounding, to get a baseline for comparisons. No kernels are fused, "
+    "tokens are not grouped by noise level, the VAE's tiles have a fixed size, and precision auto means float32."
+)
 
 
 @dataclass(frozen=True)

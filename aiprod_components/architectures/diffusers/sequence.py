@@ -26,6 +26,7 @@ class ShardedAttention(WanAttention):
         self._shards = shards
 
     def over_all_tokens(self, attend: Callable[..., Tensor], *parts: Tensor) -> Tensor:
+        """Apply the attention function `attend` across ranks. `parts` are the queries, keys and values of this rank's tokens."""
         return self._shards.over_all_tokens(attend, *parts)
 
 
@@ -52,7 +53,7 @@ def shard_tokens(transformer: Any, group: dist.ProcessGroup) -> Shards:
             return args, kwargs
         return args, kwargs | {"timestep": shards.of(timestep, dim=1)}
 
-    # After the patch embedding: keep this rank's tokens.
+    # After the patch embedding: keep this rank's tokens. Their number is `s`.
     def own_tokens(_: nn.Module, __: Any, grid: Float[Tensor, "B C T H W"]) -> Float[Tensor, "B C s"]:
         tokens = grid.flatten(2)
         # VACE's control video may have fewer tokens than the video. Pad it to the full number before sharding.

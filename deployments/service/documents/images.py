@@ -17,7 +17,9 @@ class Image(TypedDict):
     revised_prompt: Annotated[str | None, Field(description="The enhanced prompt.")]
     id: Annotated[str, Field(description="The id of the image's job, for use with `/v1/videos/{video_id}`.")]
     seed: int
-    warnings: Annotated[list[str], Field(description="What differs from the request, or was not understood, in sentences.")]
+    warnings: Annotated[
+        list[str], Field(description="Sentences that say how the image differs from the request, or what was not understood.")
+    ]
 
 
 class Images(TypedDict):
