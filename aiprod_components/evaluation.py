@@ -6,8 +6,9 @@ counterpart, in the order of their names.
 Both distances are computed on the latents of the miniature model's VAE, and again on the features of the miniature's
 reward model. The paired distance on the reward model's features is called "perceptual".
 
-Those two networks were trained only on procedural videos of simple shapes. DINOv2 was trained on photographs, so its
-distances also suit real videos. DINOv2, FVD and LPIPS need weights that the user supplies.
+Those two networks were trained only on procedural videos of simple shapes. If the user supplies DINOv2's weights, both
+distances are also computed on DINOv2's features. DINOv2 was trained on photographs, so it suits real videos too.
+FVD and LPIPS are further optional metrics, which also need weights from the user.
 """
 
 from collections.abc import Callable

@@ -10,7 +10,8 @@ from deployments.jobs.records import AppliedLora
 
 def applied_loras(call: Call[Any]) -> list[AppliedLora]:
     """Return the LoRAs that act in a call of a denoiser or refiner. Calls of other stages have none."""
-    # COMPONENTS is ("denoiser", "refiner"). `parts_of` yields everything that is nested in the call's fields.
+    # COMPONENTS is ("denoiser", "refiner"), so `startswith` also matches the stage `denoiser_2`.
+    # `parts_of` yields everything that is nested in the call's fields.
     uses = [part for part in parts_of(call) if isinstance(part, LoraUse)] if call.stage.startswith(COMPONENTS) else []
     # Some models have two transformers, for high and for low noise. The call `SampleRest` runs only the low-noise
     # transformer, so LoRAs for the high-noise transformer have no effect in it.

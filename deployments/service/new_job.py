@@ -36,8 +36,9 @@ def new_job(planned: PlannedRequest, *, tenant: str) -> tuple[NewJob, dict[str, 
         job = replace(job, shown={**job.shown, METADATA: dict(planned.metadata)})
     if planned.deadline_seconds is not None:
         job = replace(job, shown={**job.shown, DEADLINE_SECONDS: planned.deadline_seconds})
-    # A "loss" is a warning that part of the input is not used. To repeat such a request, a client must send
-    # `allow_partial`, so the job is marked. A changed size needs no mark: the repeated request names the resulting size.
+    # A "loss" is a warning that part of the input is not used. The server can later rebuild a job's request, so that a
+    # client can send it again (`stored_requests.py`). IS_PARTIAL adds `allow_partial` to that rebuilt request.
+    # A changed size does not need `allow_partial`, since the rebuilt request names the resulting size.
     if any(loss.field != "size" for loss in planned.losses):
         job = replace(job, shown={**job.shown, IS_PARTIAL: True})
     if planned.extends is not None:

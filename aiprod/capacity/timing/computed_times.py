@@ -16,7 +16,7 @@ from aiprod_components.stage_table import MAX_HOST_CALLS
 from deployments.jobs.work import graph_of
 
 Key = tuple[str, str]  # family and stage
-HOST_CORES = 8  # CPU cores assumed per GPU; calls share them for encoding
+HOST_CORES = 8  # CPU cores assumed per GPU, on which calls encode their frames into video files
 
 
 def with_estimated_times(times: Times, traffic: Traffic, families: Mapping[str, Family], pools: Pools) -> Times:

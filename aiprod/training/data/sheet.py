@@ -30,7 +30,8 @@ def make_sheet(clips: Sequence[Clip]) -> Image.Image | None:
         return None
     shown = used if len(used) <= MAX_CLIPS else [used[index * len(used) // MAX_CLIPS] for index in range(MAX_CLIPS)]
     width = max(_frame_width(clip) * SHEET_IMAGES for clip in shown)  # the column width; a clip shows SHEET_IMAGES frames
-    # The number of columns that brings the sheet closest to the desired aspect ratio.
+    # The sheet is columns * width wide, and len(shown) / columns rows high. Set its width / height to SHEET_ASPECT, and
+    # solve for `columns`.
     columns = max(round((len(shown) * (FRAME_HEIGHT + TEXT_HEIGHT) * SHEET_ASPECT / width) ** 0.5), 1)
     sheet = Image.new("RGB", (columns * width, ceil(len(shown) / columns) * (FRAME_HEIGHT + TEXT_HEIGHT)), "white")
     for number, clip in enumerate(shown):

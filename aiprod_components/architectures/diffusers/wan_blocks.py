@@ -52,7 +52,7 @@ def project_padding_once(transformer: Any) -> None:
 def _count_padding(prompt: Float[Tensor, "B N W"]) -> int:
     """Count the trailing tokens that are zero in all prompts of the batch. This synchronizes with the GPU.
 
-    A tensor on the meta device has no values, so it counts as unpadded.
+    Each prompt has N tokens of width W. A tensor on the meta device has no values, so it counts as unpadded.
     """
     if prompt.is_meta:
         return 0

@@ -42,7 +42,7 @@ class TimeAlignment(NamedTuple):
     """Aligns the two streams in time. L is the number of audio latents, and T the number of latent frames."""
 
     frames: Int[Tensor, " L"]  # for each audio latent, the index of the nearest latent frame
-    distance: Float[Tensor, "L F"]  # its time offset from that frame, encoded by sinusoids
+    distance: Float[Tensor, "L F"]  # its time offset from that frame, as F values: a cosine and a sine for each sinusoid
     sounds: Int[Tensor, " T"]  # for each latent frame, the index of the nearest audio latent
 
     @classmethod

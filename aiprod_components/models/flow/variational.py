@@ -1,4 +1,4 @@
-"""Refine an optical flow to a fraction of a pixel, without weights: variational refinement (Brox et al. 2004, Zimmer et al. 2011).
+"""Refine an optical flow to a fraction of a pixel, without a network: variational refinement (Brox et al. 2004, Zimmer et al. 2011).
 
 The refinement adjusts the flow until the colours and gradients of the two frames agree, while it keeps the flow smooth.
 All penalties are robust, so motion boundaries stay sharp. The refinement corrects only errors of a few pixels, so its
@@ -11,11 +11,11 @@ from einops import rearrange
 from jaxtyping import Bool, Float
 from torch import Tensor
 
-WARPS = 3  # warps at each scale; each linearizes the frames around the current flow
+WARPS = 3  # warps at each resolution; each linearizes the frames around the current flow
 SWEEPS = 16  # Jacobi iterations in each warp
 MOMENTUM = 1.85  # accelerates the Jacobi iterations; must be below 2
-# The weights of the energy's three terms. Gradients count more than colours, because they stay the same when the
-# light changes.
+# The refinement minimizes an energy. These are the weights of its three main terms. Gradients count more than colours,
+# because gradients stay the same when the light changes.
 COLOUR_WEIGHT = 0.25
 GRADIENT_WEIGHT = 0.5
 SMOOTHNESS_WEIGHT = 0.45

@@ -1,7 +1,7 @@
 """Run a replica's CPU work: prepare calls before they get the GPU, and finish their output afterwards.
 
-The "host" is the CPU side of a replica. Preparing and finishing each have their own threads and their own RAM
-budget (the config's `host_bytes`), so neither can starve the other.
+The "host" is the CPU side of a replica. Preparing and finishing have separate threads and separate RAM budgets, so
+neither can starve the other. The config's `host_bytes` is the size of each budget.
 """
 
 from collections import defaultdict
@@ -34,9 +34,10 @@ class Host:
         self.finishers = OutputFinishers(niceness=niceness)  # the threads that finish outputs, such as by encoding video
         self._is_cpu = is_cpu
         self._max_bytes = HOST_BYTES
-        # A gate is a fair semaphore that limits the bytes of prepared calls. There is one for each stage, job class
-        # and size class (light or not). So a long upload delays neither another stage nor a small image, and a
-        # batch call, which may wait hours for the device, delays no interactive call.
+        # A gate is a fair semaphore that limits the bytes of prepared calls. There is one gate for each stage, job class
+        # and size class (light or not), and each gate has the whole budget of `host_bytes`.
+        # So a long upload delays neither another stage nor a small image. And a call of a batch job, which may wait
+        # hours for the device, delays no interactive job.
         self._gates = defaultdict[tuple[str, JobClass, bool], Gate](lambda: Gate(self._max_bytes))
 
     def limit(self, max_bytes: int) -> None:
