@@ -19,11 +19,12 @@ from aiprod_client.responses import read_record, read_video, video_of
 from aiprod_client.retries import MAX_RETRY_AFTER_SECONDS, pause_for
 from aiprod_client.video import VideoJob
 
-# When the connection has used up its retries on a 429, the request is sent again after this pause. A longer
-# `retry-after` takes precedence.
+# A busy server responds with 429. When the connection has used up its own retries, the request is sent again after
+# this pause. A longer `retry-after` takes precedence.
 BUSY_SECONDS = 1.0
-# The statuses that fail only their own request, so that the other requests go on. 500 is included, because one request
-# may always cause it. Otherwise the user's script would stop at that request each time that it is run again.
+# The statuses that fail only their own request, so that the other requests go on.
+# A 429 fails a request only if a quota is exceeded; any other 429 is retried.
+# 500 is included, because one request may always cause it. The user's script would then stop at that request in every run.
 REQUEST_ERROR_STATUSES = (400, 404, 409, 413, 415, 422, 429, 500)
 
 Results = list[tuple[str, VideoJob | None, AiprodClientError | None]]  # for each request: its key in `pending`, its video and its error

@@ -7,9 +7,11 @@ NEEDED_LABELS = {
     "raft": "the true motion of every pixel; the shipped network serves every model, and so do torchvision's (flow_estimator)",
     # The reward model, which scores drafts.
     "reward": "a verdict on each draft; without it the denoiser's own error chooses between drafts",
-    # The LoRAs that all camera moves share, for stage 1 and for stage 2. They learn to draw patterned backgrounds.
+    # The miniature's camera LoRAs, for stage 1 and for stage 2. They are named after the patterned backgrounds that
+    # they learn to draw, without which a camera move is invisible.
     "patterns": "the true move of the camera; --part cameras trains the moves of a new model on moving crops",
     "patterns_refiner": "the true move of the camera; --part cameras trains the moves of a new model on moving crops",
+    # The text encoder. Its "terms" are embeddings for filming terms, such as "dolly zoom".
     "text_encoder": "the attributes that each caption states; a new model learns its projection and terms with the denoiser instead",
 }
 

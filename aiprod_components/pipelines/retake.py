@@ -57,7 +57,7 @@ class Retake(GuidedVideo, frozen=True):
 
     @property
     def span(self) -> tuple[int, int]:
-        """The first regenerated frame, and the first frame after the span."""
+        """The span's first frame, and the first frame after the span. The span is not yet rounded to latent frames."""
         begin, end = self.from_seconds * self.frame_rate, self.to_seconds * self.frame_rate
         # Round outwards to whole frames. The 1e-6 keeps a floating-point error from adding a frame.
         return math.floor(begin + 1e-6), min(math.ceil(end - 1e-6), self.source_frames)

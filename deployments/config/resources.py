@@ -24,8 +24,9 @@ def lacking_resources(config: ServeConfig, available: Mapping[str, float]) -> It
         needed = sum(by_deployment.values())
         supply = available.get(resource, 0)
         if needed > supply + 1e-6:  # tolerates rounding in sums of fractions
-            # The message names the three deployments that need the most. The sort key's `user` is a pair (deployment, amount).
-            largest_first = [f"{name} {amount:g}" for name, amount in sorted(by_deployment.items(), key=lambda user: -user[1])]
+            # The message names the three deployments that need the most.
+            by_falling_amount = sorted(by_deployment.items(), key=lambda user: -user[1])  # `user` is (deployment, amount)
+            largest_first = [f"{name} {amount:g}" for name, amount in by_falling_amount]
             ellipsis = ["…"] if len(largest_first) > 3 else []
             shown = ", ".join([*largest_first[:3], *ellipsis])
             yield f"the config asks for {needed:g} {RESOURCE_NOUNS.get(resource, resource)} ({shown}), and there are {supply:g}"

@@ -1,9 +1,11 @@
 """Track which weights each stage has loaded.
 
-A fingerprint is a hash that identifies weights. Each replica publishes its fingerprints in Ray's key-value store.
-Asking the replica instead would be slow, because the request would wait behind the replica's work.
-A job's row in the database records the fingerprints that the job was planned for.
 A stage uses its family's weights, unless the key `weights` in its Serve `user_config` names others.
+Weights are identified by a hash, their fingerprint. Fingerprints are stored in two places:
+
+- Each replica publishes the fingerprints of its loaded weights in Ray's key-value store (`StageWeights`). Asking the
+  replica instead would be slow, because the request would wait behind the replica's work.
+- A job's row in the database records the fingerprints that the job was planned for (`Weights`).
 """
 
 import json
@@ -18,7 +20,7 @@ from deployments.messages import head_store
 class Weights:
     """Holds the fingerprints of the weights that a job uses.
 
-    Most stages use the weights of the job's family. `own` has the fingerprint of each other stage, by its `stage_id`.
+    Most stages use the weights of the job's family. `own` has the fingerprints of the stages that do not, by `stage_id`.
     A `stage_id` is a name such as `denoiser`, or `flux.denoiser` for a stage of a family other than the job's.
     """
 

@@ -31,8 +31,8 @@ from aiprod_components.errors import InvalidRequestError
 # all of their default steps, or else both of these minimums: a number of epochs, and a fraction of the default steps.
 MIN_EPOCHS = 2.0
 MIN_STEPS_FRACTION = 0.1
-# The step between the widths that are tried, in pixels. It is a multiple of 64, so that the width of stage 1's latents
-# divides evenly into patches.
+# The widths that are tried are this many pixels apart. The number is a multiple of 64, so that the width of stage 1's
+# latents divides evenly into patches.
 WIDTH_STEP = 128
 MIN_WIDTH = 256  # smallest width that is tried, in pixels
 # When the planner puts several clips into a micro-batch, it multiplies the estimated memory by this factor. The caution
@@ -43,7 +43,8 @@ MAX_CHECKPOINT_INTERVAL = 4 * 3600  # max seconds between two saved checkpoints
 # To fill a time budget, the default steps of all parts are multiplied by one factor. A binary search finds that factor.
 STEP_SCALE_BOUNDS = (1e-6, 1e6)  # the smallest and the largest factor
 SEARCH_ITERATIONS = 16
-# Parts that never get more than their default steps. The preview is a least-squares fit, which more steps do not improve.
+# Parts that never get more than their default steps. The part `preview` turns latents into preview images. It is a
+# least-squares fit, which more steps do not improve.
 UNSCALED_PARTS = ("preview",)
 # If the user gives one of these settings, the memory settings are chosen from scratch. Otherwise the recipe's memory
 # settings may only change towards using less memory. `card` names the GPU to plan for.

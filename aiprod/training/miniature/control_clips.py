@@ -21,6 +21,7 @@ from aiprod_components.values import Track, VideoShape
 
 def track_of(clip: Clip, index: int = 0) -> Track:
     """Return the path of an object's centre as (frame, x, y) points in pixels. `index` is the object's index in the scene."""
+    # The axes of `positions` are batch, frame, object and (x, y).
     return tuple((frame, x, y) for frame, (x, y) in enumerate(clip.positions[0, :, index].tolist()))
 
 
@@ -33,9 +34,10 @@ def _flow(clip: Clip, frame_rate: float) -> UInt8[Tensor, "1 T H W 3"]:
 
 def _tracks(clip: Clip, frame_rate: float) -> UInt8[Tensor, "1 T H W 3"]:
     """Draw the path of each object's centre."""
-    _, count, height, width, _ = clip.frames.shape
-    tracks = [track_of(clip, thing) for thing in range(clip.positions.shape[2])]
-    return draw_tracks(tracks, video=VideoShape(count, height, width, frame_rate))
+    _, num_frames, height, width, _ = clip.frames.shape
+    num_objects = clip.positions.shape[2]
+    tracks = [track_of(clip, index) for index in range(num_objects)]
+    return draw_tracks(tracks, video=VideoShape(num_frames, height, width, frame_rate))
 
 
 def _pose(clip: Clip, frame_rate: float) -> UInt8[Tensor, "1 T H W 3"]:

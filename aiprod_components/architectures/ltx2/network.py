@@ -48,7 +48,10 @@ OTHER_DIRECTION = {"sound_to_pictures": "use_v2a_cross_attention", "pictures_to_
 
 @dataclass(frozen=True)
 class Row:
-    """One guidance pass of one request, as a row of the transformer's batch."""
+    """One guidance pass of one request, as a row of the transformer's batch.
+
+    The video has S tokens of C channels, and the audio has L tokens of D channels.
+    """
 
     kind: Pass
     video_input: Float[Tensor, "1 S C"]  # the video tokens

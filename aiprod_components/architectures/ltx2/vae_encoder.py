@@ -34,17 +34,17 @@ from aiprod_components.tensors import Latents
 
 @dataclass(frozen=True)
 class PreparedImage:
-    """An image that has been compressed, and resized to the size that its call asks for."""
+    """A compressed image for a call with antialiasing. The image already has the size that the call asks for."""
 
     pixels: UInt8[Tensor, "1 H W 3"]
 
 
 @dataclass(frozen=True)
 class WholeImage:
-    """A compressed image that still has to be resized to `height` x `width`, without antialiasing.
+    """A compressed image for a call without antialiasing. The image still has to be resized to `height` x `width`.
 
-    Resizing is quick, so it is left to `run`. PyTorch's rounding depends on the number of threads, so the resizing must
-    happen in the stage's compute thread, and not in a thread that runs `prepare`.
+    PyTorch does that resizing, and its rounding depends on the number of threads. So the resizing must happen in the
+    stage's compute thread (in `run`), and not in a host thread (in `prepare`). It takes little time there.
     """
 
     levels: Float[Tensor, "h w 3"]  # pixel values from 0 to 255

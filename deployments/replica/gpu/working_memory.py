@@ -1,8 +1,10 @@
 """Predict how much GPU memory a call needs in addition to the weights.
 
-The prediction is the highest peak that was measured for earlier calls of the same size. The latest peak could be too
-low, because a sampler step needs less memory if it is skipped or has no guidance.
-For the first call of a size, the stage's own estimate is used.
+The prediction is the highest peak that was measured for earlier calls of the same size. Peaks vary even at one size,
+because a sampler step needs less memory if it is skipped or has no guidance.
+
+For the first call of a size, the stage's own estimate is used. If the stage makes no estimate, the prediction falls
+back on the stage's latest peak, at whatever size.
 """
 
 from collections import defaultdict

@@ -39,8 +39,9 @@ from deployments.storage.artifacts import file_key
 from deployments.storage.stores import Storage
 
 REFERENCE = "reference_video"  # the request field for the video that an edit changes
-# An edit inherits these three fields from its source video. Each maps to the fields that prevent this: for example,
-# `size` is not inherited if the body sets `width`. A value that the body gives for the field itself always wins.
+# An edit inherits `size`, `num_frames` and `fps` from its source video, unless the request's body sets them.
+# A field is not inherited either if the body sets one of the fields that are listed with it. For example, `size` is not
+# inherited if the body sets `width`, and `num_frames` is not inherited if the body chooses a `model`.
 INHERITED = {"size": ("width", "height", *SHAPE_FIELDS), "num_frames": ("seconds", "fps", "model"), "fps": ()}
 
 RequestWithWarnings = tuple[VideoRequest, list[str]]  # a new request, and warnings for its client

@@ -27,7 +27,7 @@ class Shape:
     def nearest_size(self, sizes: Sizes, *, default: Size) -> Size:
         """Return the (width, height) among the pipeline's `sizes` that is nearest to this shape.
 
-        A shape without an aspect ratio takes that of the `default` size. A shape without a resolution takes its area.
+        Without an aspect ratio, the aspect ratio of `default` is used. Without a resolution, the area of `default` is used.
         """
         aspect = self.aspect or default[0] / default[1]
         if self.short_side is None:
