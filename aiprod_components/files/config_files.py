@@ -16,9 +16,9 @@ import yaml
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.files.text_files import ErrorType, read_text, same_name
 
-# Matches no-break spaces before a key or after its colon. Text pasted from word processors and web pages has them.
-# YAML needs plain spaces there, so they are replaced.
-WIDE_SPACES = re.compile(r"(?m)^[ -]*[\u00a0\u202f][\u00a0\u202f -]*|(?<=:)[\u00a0\u202f]+")
+# Text pasted from word processors and web pages has no-break spaces (U+00A0, U+202F). They are replaced where YAML needs
+# plain spaces. The regex matches two places: a line's indentation, including the dashes of a list, and the gap after a colon.
+NO_BREAK_SPACES = re.compile(r"(?m)^[ -]*[\u00a0\u202f][\u00a0\u202f -]*|(?<=:)[\u00a0\u202f]+")
 # CSafeLoader is ten times as fast as SafeLoader, but is missing if PyYAML was built without libyaml.
 FAST_LOADER: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 MERGE = "tag:yaml.org,2002:merge"  # the tag of YAML's merge key `<<`, which a mapping may repeat
@@ -114,7 +114,7 @@ def _children(node: yaml.Node, part: str) -> Iterator[tuple[int, yaml.Node]]:
 
 def read_yaml(path: str | Path, *, refuse: ErrorType = InvalidRequestError) -> YamlFile:
     """Return the content of a YAML file, which has one document."""
-    text = WIDE_SPACES.sub(lambda found: " " * len(found[0]), _read_nonempty(path, refuse))
+    text = NO_BREAK_SPACES.sub(lambda found: " " * len(found[0]), _read_nonempty(path, refuse))
     try:
         try:
             content, node = _parse(text, YamlLoader)

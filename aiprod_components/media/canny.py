@@ -23,11 +23,12 @@ BLUR_RADIUS = 3  # of the Gaussian's kernel, in pixels
 # Gradients are measured in brightness levels (0 to 255) per pixel, and are rounded to 1/64 of a level. The pixels on both
 # sides of a sharp edge then have exactly equal gradients, so every machine picks the same pixel as the ridge.
 STEPS_PER_LEVEL = 64
-# For each gradient direction (0, 45, 90 and 135 degrees), the offset (down, right) of the neighbour in that direction.
+# To find ridges, a pixel is compared with its neighbours along its gradient. These are a neighbour's offsets
+# (down, right) for gradients at 0, 45, 90 and 135 degrees.
 NEIGHBOUR_OFFSETS = ((0, 1), (1, 1), (1, 0), (1, -1))
-# Says which pixels count as connected, as a (frame, row, column) mask of 3x3x3: a pixel's eight neighbours in its own
-# frame, and none in the frames before and after.
-NEIGHBOURS = np.pad(np.ones((1, 3, 3), bool), ((1, 1), (0, 0), (0, 0)))
+# Says which ridge pixels count as connected, as a (frame, row, column) mask of 3x3x3: a pixel's eight neighbours in
+# its own frame, and none in the frames before and after.
+CONNECTIVITY = np.pad(np.ones((1, 3, 3), bool), ((1, 1), (0, 0), (0, 0)))
 
 
 def canny_edges(frames: UInt8[Tensor, "B T H W 3"], *, low: float = 5.0, high: float = 12.0) -> Float[Tensor, "B T H W"]:
@@ -48,11 +49,11 @@ def edge_frames(frames: UInt8[Tensor, "B T H W 3"]) -> UInt8[Tensor, "B T H W 3"
 
 def edge_f1(ours: Float[Tensor, "B T H W"], truth: Float[Tensor, "B T H W"], *, tolerance: int = 1) -> float:
     """Return the F1 score of two edge maps; a match may be `tolerance` pixels away. 1 when neither map has an edge."""
-    a, b = ours > 0, truth > 0
-    if not a.any() or not b.any():
-        return float(a.any() == b.any())
-    precision = (a & _dilate(b, by=tolerance)).sum() / a.sum()
-    recall = (b & _dilate(a, by=tolerance)).sum() / b.sum()
+    our_edges, true_edges = ours > 0, truth > 0
+    if not our_edges.any() or not true_edges.any():
+        return float(our_edges.any() == true_edges.any())
+    precision = (our_edges & _dilate(true_edges, by=tolerance)).sum() / our_edges.sum()
+    recall = (true_edges & _dilate(our_edges, by=tolerance)).sum() / true_edges.sum()
     return (2 * precision * recall / (precision + recall).clamp(min=1e-12)).item()
 
 
@@ -119,7 +120,7 @@ def _find_ridges(strength: Float[Tensor, "N H W"], *, down: Tensor, right: Tenso
 
 def _keep_connected(strong: Bool[Tensor, "N H W"], *, among: Bool[Tensor, "N H W"]) -> Bool[Tensor, "N H W"]:
     """Return the connected lines of `among` that have a strong pixel (hysteresis)."""
-    lines, count = cast(tuple[np.ndarray, int], ndimage.label(among.numpy(), NEIGHBOURS))
+    lines, count = cast(tuple[np.ndarray, int], ndimage.label(among.numpy(), CONNECTIVITY))
     is_kept = np.zeros(count + 1, bool)
     is_kept[lines[strong.numpy()]] = True
     return torch.from_numpy(is_kept.take(lines))

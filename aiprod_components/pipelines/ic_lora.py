@@ -46,7 +46,7 @@ class ICLora(Upscaled, frozen=True):
     reference_shows: Literal["scene", "control"] = Field(
         default="scene",
         description="`scene`: reference_video is an ordinary video, and the control signal is extracted from it. `control`: "
-        "reference_video is the control signal itself, frame by frame, such as the output of pipeline optical_flow for control flow.",
+        "reference_video is the control signal itself, frame by frame. For `control: flow`, the pipeline optical_flow makes such a video.",
     )
     tracks: tuple[Points, ...] = Field(
         default=(),

@@ -47,7 +47,7 @@ class LineEraser:
 
     def __init__(self, storage: Storage, tenant: str) -> None:
         self._storage = storage
-        self._traces = TenantRecords(storage.database, tenant)  # database queries for the tenant's data; unrelated to tracing
+        self._traces = TenantRecords(storage.database, tenant)  # queries for what the tenant has left in the database
 
     def find(self, users: Collection[str], job_ids: Collection[str]) -> FoundLines:
         """Find the requests of these end users, and the results of those requests.

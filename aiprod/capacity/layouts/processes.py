@@ -37,8 +37,8 @@ class GPUTime(NamedTuple):
 class Process:
     """Describes a replica process. It serves one stage, possibly for several models, or all stages of some models (`is_shared`).
 
-    `ranks` is the replica's number of GPUs. The estimates are for one of these GPUs, because each rank works on a video
-    of its own when the queue is full. `exchange` is the size of NCCL's buffers on each rank, in bytes.
+    `ranks` is the replica's number of GPUs. When the queue is full, the ranks do not share a video: each rank works on a
+    video of its own. So the estimates are for a single GPU. `exchange` is the size of NCCL's buffers on each rank, in bytes.
     """
 
     name: str

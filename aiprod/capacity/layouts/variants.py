@@ -1,8 +1,10 @@
 """Compute the time and memory that a model's stages need under each memory-saving option, for the layout planner.
 
 The options are FP8, offloading, and `split`, which puts a denoiser's two transformers into the stages `denoiser` and
-`denoiser_2`. A model with one choice of these options is a "variant". The variants are derived from the headers of the
-weight files, so a model is rehearsed only once.
+`denoiser_2`. A model with one choice of these options is a "variant".
+
+A model is rehearsed only once, and not once for each variant. Each variant's costs are calculated from that rehearsal
+and from the headers of the weight files.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

@@ -2,9 +2,9 @@
 
 A batch's input file has one request per row. The output folder has these files besides the videos:
 
-results.csv      a line for each request: the name of its video file, or the reason why there is none
-.results.jsonl   a line for each result, appended after its video is written
-.written.jsonl   the checksum of each file that was written
+results.csv      the table for the user: each request's video file, or the reason why there is none
+.results.jsonl   the journal from which a later run resumes; a result is appended after its video is written
+.written.jsonl   the checksum of each file that was written, so that only those files are ever replaced
 .pending.json    the batch that was sent to the server; kept until all of its results are downloaded
 """
 

@@ -38,20 +38,21 @@ class TileSize:
 
 @dataclass(frozen=True)
 class Scale:
-    """Says whether a tensor is in latent or in pixel space: one latent covers `frames` x `side` x `side` of its positions."""
+    """The size of one latent in a tensor's own units: `frames` x `side` x `side`. It tells latents from pixels."""
 
     frames: int
     side: int
 
 
-# A latent covers 8 frames of 32 x 32 pixels. The first latent frame is an exception: it covers a single frame.
-LATENT_SCALE = Scale(1, 1)
+LATENT_SCALE = Scale(1, 1)  # for a tensor of latents
+# For a tensor of pixels. A latent covers 8 frames of 32 x 32 pixels, except that the first latent frame covers one frame.
 PIXEL_SCALE = Scale(8, 32)
 CHANNELS = {LATENT_SCALE: 128, PIXEL_SCALE: 3}
 # The tile for tiled videos, unless the size is fitted to a memory budget. It covers 65 frames of 768 x 768 pixels.
 FIXED_TILE = TileSize(frames=9, side=24, overlap_frames=4, overlap_side=4)
 UNTILED = TileSize(frames=10**6, side=10**6, overlap_frames=0, overlap_side=0)  # a tile that covers any video: no tiling
-# The latents of 121 frames of 1280 x 704 pixels. Without a memory budget, `tiling: auto` tiles only larger videos.
+# Without a memory budget, `tiling: auto` tiles only videos with more latents than this. The factors are the latent
+# frames, height and width of a video of 121 frames, 704 pixels high and 1280 wide.
 MAX_UNTILED_LATENTS = 16 * 22 * 40
 MAX_PADDED_ELEMENTS = 2**31  # max elements of a padded tensor: LTX-2.0 pads by reflection, which CUDA indexes with 32 bits
 # How many activation values the encoder or the decoder holds at its peak, for each pixel of a tile's area: 100 for
