@@ -23,8 +23,9 @@ CODE_FOLDER = Path(__file__).parents[1]  # the folder of the package `aiprod_com
 NOT_EXECUTED_BY_STAGES = ("miniature", "pipelines")
 # The packages whose versions can change a result.
 PACKAGES = ("torch", "numpy", "transformers", "tokenizers", "av", "pillow", "diffusers", "ftfy")
-# `sample_of_file` is a cheap hash. It reads a file of up to MAX_UNSAMPLED_BYTES whole. From a larger file it reads
-# blocks of SAMPLE_BYTES, which are at most MAX_STRIDE_BYTES apart.
+# The fingerprint hashes whole files. For other uses, this module also has a cheaper hash, `sample_of_file`.
+# That function reads a file of up to MAX_UNSAMPLED_BYTES whole. From a larger file it reads blocks of SAMPLE_BYTES,
+# which are at most MAX_STRIDE_BYTES apart.
 MAX_UNSAMPLED_BYTES = 16 << 20
 SAMPLE_BYTES = 4 << 10
 MAX_STRIDE_BYTES = 2 << 20

@@ -41,6 +41,7 @@ ROLES = {
 SCALAR_ROLES = ("alpha", "rank")  # roles that are scalars, not weight changes
 PLAIN_ROLES = ("down", "up", *SCALAR_ROLES)  # the roles of a plain low-rank LoRA
 ADAPTER = r"(\.(?P<adapter>(?!weight$|bias$)[^.]+))?"  # matches PEFT's optional adapter name in a key, such as `.default`
+# Splits a key into LAYER.SUFFIX[.ADAPTER][.weight]. The group `role` has the suffix, which is a key of ROLES.
 KEY = re.compile(rf"(?P<layer>.+)\.(?P<role>{'|'.join(map(re.escape, ROLES))}){ADAPTER}(\.weight)?")
 # Header fields with an alpha for the whole file. kohya's `ss_network_alpha` is deliberately missing. kohya's files
 # have an alpha tensor per layer. A converter may multiply these alphas into the factors, and still leave the field in the

@@ -5,6 +5,7 @@ The claim is a lease: unless the dispatcher renews it in time, the job can be ta
 that a claim is still valid. A job with a valid claim is called "held".
 
 The SQL statements are built once, at import, because building a statement takes longer than running it.
+In their comments, `seconds`, `kept_seconds`, `ids` and `claims` are bound parameters, which the methods supply.
 """
 
 from collections.abc import Collection, Mapping, Sequence

@@ -25,7 +25,7 @@ class _Waiter:
 
 
 class Gate:
-    """A semaphore with `size` slots, for one event loop. A task occupies one or more slots.
+    """A semaphore for one event loop. The constructor's `size` is the total number of slots; a task occupies one or more.
 
     Waiting tasks are admitted fairly: each tenant gets a share of the total task cost in proportion to its scheduling
     weight. A task that needs more slots than the gate has is admitted when the gate is empty.
@@ -47,7 +47,7 @@ class Gate:
             self.leave()
 
     async def enter(self, priority: JobPriority, *, cost: float = 1.0, size: int = 1) -> None:
-        """Wait for `size` slots, and hold them until `leave`."""
+        """Wait for free slots, and hold them until `leave`. Here, `size` is the number of slots that this task occupies."""
         waiter = _Waiter(priority, time.monotonic(), cost, size)
         self._waiters.append(waiter)
         self._admit()

@@ -30,8 +30,8 @@ OPTION_PATTERNS = {
     ),
     "redis": (r"rediss?://[\w.-]+:\d{1,5}", "rediss://redis.invalid:6379"),
     "bucket": (r"(s3|gs|az)://[\w.-]+(/\S*)?", "s3://bucket.invalid/artifacts"),
-    "storage_class": (OBJECT_NAME, "standard-rwx"),
-    "stores_class": (OBJECT_NAME, "gp3"),
+    "storage_class": (OBJECT_NAME, "standard-rwx"),  # the StorageClass of the cache volume, which the pods share
+    "stores_class": (OBJECT_NAME, "gp3"),  # the StorageClass of the trial stores' volumes
     "runtime_class": (OBJECT_NAME, "nvidia"),
 }
 STORES = ("database", "redis", "bucket")  # the options that name a store

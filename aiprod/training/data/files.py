@@ -21,7 +21,7 @@ SYSTEM_FILES = {"thumbs.db", "desktop.ini", "__macosx", "@eadir", "$recycle.bin"
 CACHE_FOLDERS = ("_controls",)  # folders in which ai-toolkit, another trainer, caches depth maps and masks
 RUN_FILES = ("recipe.yaml", "data.jsonl")  # a folder with both files is the output of a training run
 RUN_FOLDERS = ("samples", "checkpoints")  # the subfolders of a training run whose files are not training clips
-OUTPUT_LIST_FILE = ".aiprod-output"  # if AIPROD writes previews into a folder, it lists their names there in this file
+OUTPUT_LIST_FILE = ".aiprod-output"  # a file that lists the previews that AIPROD has written into the same folder
 # A contact sheet is an image with thumbnails of all clips. It is no training image, and is recognized by this text in
 # its header, or by the ending of its name.
 SHEET_MARK = "AIPROD contact sheet"

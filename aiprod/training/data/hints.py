@@ -20,9 +20,10 @@ NAMING_PATTERNS = (
     re.compile(rf"(?P<thing>[^,;]*?)(?:['’]s)? name is {NAME}", re.IGNORECASE),
     re.compile(rf"\bcall (?P<thing>[^,;]*?) {NAME}$", re.IGNORECASE),
 )
-# Words that end a noun phrase: the noun of "the man in the suit", "the man wearing a hat" and "the man is also" is "man".
 PREPOSITIONS = "in|on|at|with|who|that|which|behind|beside|under|near|next to|from"
 VERBS = "is|are|was|were|should|must|will"
+# Matches what follows the noun of a phrase: a final "'s", or everything from a preposition, a verb, or "-ing" with an article.
+# Removing the match turns "the man in the suit", "the man is also" and "the man wearing a hat" into "the man".
 AFTER_NOUN = re.compile(rf"['’]s$| (?:{PREPOSITIONS}|{VERBS}|\w+ing (?:an?|the))(?: .*|$)")
 PRONOUNS = {"it", "he", "she", "they", "him", "her", "his", "its", "them", "this", "that", "is"}  # never taken for the noun
 MIN_WORD_LETTERS = 4  # if a hint gives no name, the caption is searched for the hint's words of at least this many letters

@@ -25,7 +25,7 @@ class UnquantizedLinear(nn.Linear):
 class SparseLayers:
     """Adds to a transformer the sparse-attention layers that its checkpoint has. `source` names the checkpoint in errors.
 
-    If the checkpoint lacks the layers, `required` makes that an error. Otherwise the transformer uses dense attention.
+    A checkpoint without the layers is an error if `required` is True. If it is False, such a checkpoint uses dense attention.
     """
 
     sparse: SparseConfig

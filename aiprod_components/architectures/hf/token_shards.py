@@ -47,7 +47,7 @@ class Shards:
             raise InvalidRequestError(f"{tokens} tokens are too few for {self.ranks} ranks to share; ask for a larger or a longer video")
         per_rank, remainder = divmod(tokens, self.ranks)
         self.sizes = [per_rank + (rank < remainder) for rank in range(self.ranks)]
-        # A captured CUDA graph is valid only for one group and its shard sizes, so add both to the graphs' key.
+        # A captured CUDA graph is valid only for one group and its shard sizes. So other values must get their own graphs.
         depend_on((id(self.group), *self.sizes))
 
     def of(self, whole: Tensor, *, dim: int) -> Tensor:
@@ -55,7 +55,7 @@ class Shards:
         return whole.split(self.sizes, dim=dim)[self.group.rank()]
 
     def heads_of(self, whole: Float[Tensor, "B T H D"]) -> Float[Tensor, "B T h D"]:
-        """Return this rank's attention heads of a tensor."""
+        """Return this rank's h = H / ranks attention heads of a tensor of the shape batch x tokens x heads x width."""
         return whole.chunk(self.ranks, dim=2)[self.group.rank()]
 
     def over_all_tokens(self, attend: Callable[..., Tensor], *parts: Tensor) -> Tensor:

@@ -35,16 +35,16 @@ def with_stream_parts(plan: Plan) -> Plan:
         audio_start = 0.0
         if isinstance(whole_audio, DecodeAudio):
             # Decode this chunk's audio together with the previous chunk's audio. Decoded alone, it would start with a click.
-            first = max(number - 1, 0)
-            both_chunks = replace(shape, num_frames=start_frames[number] + shape.num_frames - start_frames[first])
-            # For each of the two chunks: how many of its first audio latents repeat the chunk before it, and are dropped.
-            # The first chunk that is decoded drops none.
-            repeated_latents = (0, *whole_audio.heard[first + 1 : number + 1])
-            decode = DecodeAudio(whole_audio.clips[first : number + 1], both_chunks, repeated_latents)
+            previous = max(number - 1, 0)  # chunk 0 has no previous chunk, and is decoded alone
+            both_chunks = replace(shape, num_frames=start_frames[number] + shape.num_frames - start_frames[previous])
+            # `heard` tells for each chunk how many of its first audio latents repeat the chunk before it. The decoder drops
+            # these latents. The earlier of the two chunks begins this audio, so it drops none.
+            repeated_latents = (0, *whole_audio.heard[previous + 1 : number + 1])
+            decode = DecodeAudio(whole_audio.clips[previous : number + 1], both_chunks, repeated_latents)
             steps.append(Step(f"{name}_sound", decode))
             audio = Ref[Any](f"{name}_sound")
             # The time in the whole video, in seconds, at which this decoded audio begins.
-            audio_start = plan.grid.audio_latent(start_frames[first], frame_rate=shape.frame_rate) / plan.grid.audio_rate
+            audio_start = plan.grid.audio_latent(start_frames[previous], frame_rate=shape.frame_rate) / plan.grid.audio_rate
         # Build a decoding call of the same class as the whole video's call, but for this chunk alone.
         chunk = type(video)((clip,), shape, sound=audio, decoded=video.decoded[number : number + 1])
         chunk = replace(chunk, kept_frames=video.kept_frames, kept_audio=video.kept_audio)

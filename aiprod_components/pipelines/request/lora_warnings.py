@@ -14,7 +14,7 @@ def warn_of_loras(names: Sequence[str], family: Family, *, refines: bool) -> Ite
     loras = {name: family.lora(name) for name in names}
     for name, lora in loras.items():
         # A LoRA that the server was started with hides a LoRA of the same name that was trained on the server.
-        # The hint then ends the sentence with the name under which the client can ask for the trained LoRA.
+        # If a LoRA is hidden, `hint` reads like "; the one that was trained here is 'NAME@VERSION'". Otherwise it is empty.
         if hint := family.other_lora(name):
             yield f"lora {name!r} is the one that {family.name} was started with{hint}"
         if warning := family.warn_of_lora(lora):

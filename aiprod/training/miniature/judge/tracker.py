@@ -33,9 +33,11 @@ EDGE_WIDTH = 1.2  # width in pixels of a rendered edge
 SYMMETRY = {"ball": 0, "square": 4, "triangle": 3, "star": 5, "ring": 0, "cross": 4}
 _ANGLES = 72  # shapes are compared on a polar grid with this many angles
 _RINGS = 14  # number of rings of the polar grid
+
 # The next two constants are multiples of the "disc radius": the radius of a disc that has the same area as the shape.
 _GRID_RADIUS = 1.75  # the radius of the polar grid
-# The sigmas of the Gaussian blurs with which the templates are prepared.
+# The templates are blurred in advance with each of these sigmas. To match an object at one of BLUR_SIGMAS, that sigma is
+# divided by the object's disc radius, and the template with the nearest blur is used.
 _RELATIVE_BLURS = tuple(0.03 * 1.25**step for step in range(14))
 
 

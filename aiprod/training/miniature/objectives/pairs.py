@@ -47,6 +47,7 @@ class DoublingRecipe(_PairRecipe):
     component: Literal["upsampler"]
     num_frames: PositiveInt
     half_size: PositiveInt  # height and width of the input clips, in pixels; the targets have twice that
+    # Input clip k and target clip k form a pair. If the two counts differ, the smaller count is the number of pairs.
     half_count: PositiveInt  # number of cached input clips
     full_count: PositiveInt  # number of cached target clips
 

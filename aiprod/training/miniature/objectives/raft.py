@@ -40,7 +40,7 @@ class Layers(Strict):
     batch: PositiveInt
     textures: PositiveInt  # number of random textures that the layers are drawn from
     top_speed: PositiveFloat  # pixels per frame
-    weight: PositiveFloat  # loss weight of these clips; the two other terms, for a scene's objects and background, have weight 1
+    weight: PositiveFloat  # loss = error on the scenes' objects + error on their background + weight * error on these clips
 
 
 class RAFTRecipe(BaseRecipe):
