@@ -23,8 +23,9 @@ EPSILON = 1e-9  # tolerance for rounding errors in sums of GPU fractions
 # Matches one comma-separated part of the option `--gpus`: NAME[:COUNT][@PRICE], such as H100:8@2.50.
 # NAME may also be the path of a .json file with the measurements of `aiprod doctor --gpu`.
 GPUS_OPTION = re.compile(r"(?P<card>.+\.json|[^:@;+]+)(:(?P<count>[1-9]\d{0,3}))?(@(?P<price>\d{1,9}(\.\d+)?))?")
-# Matches a count that is written without its colon, such as "8x H100". Such a count is refused, because it would be
-# mistaken for a part of the GPU's name, or for its memory size.
+# Matches a count that is written without its colon. Such a count is refused, because it would be mistaken for a part
+# of the GPU's name, or for its memory size. The first alternative matches a leading count, as in "8x H100"; its `(?!g)`
+# lets "80 GB" pass. The second alternative matches a trailing count, as in "H100 x8".
 STRAY_COUNT = re.compile(r"^\d+\s*[x×* ]\s*(?!g)[a-z]|(^|[\s=x×*])\d{1,3}$", re.IGNORECASE)
 Price = Annotated[float, Field(ge=0, allow_inf_nan=False)]
 

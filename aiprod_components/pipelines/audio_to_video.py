@@ -58,7 +58,8 @@ class AudioToVideo(Upscaled, GuidedVideo, frozen=True):
     def source_frames(self) -> int:
         """The number of frames that the given audio accompanies.
 
-        If the video has been extended, this is its first length, `extends[0]`. The added frames get generated audio.
+        If the request extends a video, `extends` lists the video's earlier lengths, shortest first. The given audio then
+        accompanies only the original video. The added frames get generated audio.
         """
         return self.extends[0] if self.extends else self.num_frames
 

@@ -1,4 +1,7 @@
-"""Decode audio latents into a waveform, with the audio VAE and the vocoder."""
+"""Decode audio latents into a waveform, with the audio VAE and the vocoder.
+
+In the shapes of audio latents, A is the number of channels, L the length in time, and F the number of frequency bins.
+"""
 
 import hashlib
 from typing import Any, cast

@@ -22,8 +22,8 @@ from deployments.storage.artifacts import MARKER, ArtifactStore, batch_file_key,
 PROBED_FILES = 10  # how many of the newest videos, and of the newest uploads, are looked for in the store
 STORE_ERRORS = (StorageFullError, StoreRefusedError, StoreUnavailableError)
 
-# Inserts an identity, and returns the identity that the database has afterwards. If the database already has one, the
-# update sets `name` to its current value, so nothing changes.
+# Inserts an identity (the column `name`), and returns the identity that the database has afterwards. If the database
+# already has one, the update sets the column to its current value, so nothing changes.
 ADD_IDENTITY = Upsert(database_identity, lambda new: {"name": database_identity.c.name}, returning=(database_identity.c.name,))
 _is_unexpired = or_(jobs.c.expires_at.is_(None), jobs.c.expires_at > Clock())
 # Selects the output records of the newest completed videos that have not expired.

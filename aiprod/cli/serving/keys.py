@@ -38,7 +38,7 @@ class Scope(StrEnum):
 
 
 keys = group("keys", help="API keys and webhook secrets.")
-tenants = group("tenants", help="Weights and limits of tenants.")
+tenants = group("tenants", help="Scheduling weights and limits of tenants.")
 webhooks = group("webhooks", help="Webhooks that could not be delivered.")
 
 TENANT_LIST_HINT = "`aiprod tenants list` shows their names"  # the hint in errors about a tenant's name

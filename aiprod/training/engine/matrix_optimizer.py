@@ -25,6 +25,7 @@ class MatrixOptimizer(torch.optim.Optimizer):
         masters = masters or {}
         trained = [masters.get(p, p) for p in model.parameters() if p.requires_grad]
         super().__init__(trained, {"lr": 1e-4})  # a placeholder: the training loop sets the learning rate
+        # Embedding tables are 2-D too, but they go to AdamW.
         embeddings = {id(masters.get(m.weight, m.weight)) for m in model.modules() if isinstance(m, nn.Embedding)}
         # Muon needs 2-D parameters. These 2-D views share storage with the real parameters, so Muon updates the model in place.
         self._views = {p: nn.Parameter(_as_matrix(p.data)) for p in trained if id(p) not in embeddings and _is_matrix(p)}

@@ -26,6 +26,7 @@ def summary_lines(needs: RunNeeds, target: TargetDevice, parts: Sequence[str]) -
     # The precision, and the names of the memory-saving options that are on.
     settings = [recipe.precision, *(name for name in ("checkpointing", "offloaded") if getattr(recipe, name))]
     budget_text = "" if target.memory_budget is None else f", of {format_bytes(target.memory_budget)} that tensors may take"
+    # `needs.steps` has the largest training step of each part, and `peak` is that step's memory in bytes.
     peak = max(step.peak for step in needs.steps.values())
     memory = {"memory": f"{format_bytes(peak)} on the GPU{budget_text}", "RAM": format_bytes(needs.ram_bytes)}
     if target.benchmark_device == "cpu":

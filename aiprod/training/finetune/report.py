@@ -45,7 +45,7 @@ def write_report(recipe: TuningRecipe, prompts: Sequence[str], *, folder: Path, 
     `experts` has a label for each denoiser that is trained. Some models, such as Wan 2.2, have two denoisers for different
     noise levels. The label names the subfolder with that denoiser's log. A model with one denoiser has the label "".
     """
-    # The keys are the labels as they are printed before a text: "LABEL: ", or "" if there is only one denoiser.
+    # The keys add ": " to each label that is not empty. So below, a `label` can be put right before a text.
     logs = {f"{label}: " if label else "": read_log(folder / label / LOG) for label in experts}
     progress = list[str]()
     for label, records in logs.items():

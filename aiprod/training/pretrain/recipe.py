@@ -25,9 +25,11 @@ from aiprod_components.values import VideoShape
 SIDE_MULTIPLE = 32  # width and height are multiples of this: stage 1 has half resolution, and a latent covers 16 pixels
 MIN_SIDE = 64
 # A long video is made in chunks. A chunk repeats nine frames of the previous chunk, so it must have more than nine.
+# A chunk of the minimum length adds eight new frames.
 MIN_FRAMES = 17
 OPTIONAL_PARTS = tuple(name for name in PARTS if name not in REQUIRED)
-# In training, the refiner's starting noise level lies between these multiples of `refinement_sigmas[0]`.
+# Stage 2 starts at the noise level `refinement_sigmas[0]`, a field of the recipe below. In training, the refiner starts
+# at a random level between these multiples of that level.
 FIRST_SIGMA_FACTORS = (0.75, 1.25)
 # The depth and pose control LoRAs train on videos that a separate model, an estimator, computes from the clips.
 # This maps each of them to the recipe's field that names its estimator. The server has an argument of the same name.

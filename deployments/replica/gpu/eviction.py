@@ -21,7 +21,7 @@ class EvictionOrder:
         """Record that a stage computes now. The stages that followed it last time are predicted to follow it again."""
         if self._recent[-1:] == [stage_id]:
             return
-        last_use = self._recent.index(stage_id) if stage_id in self._recent else 0
+        last_use = self._recent.index(stage_id) if stage_id in self._recent else 0  # a new stage counts as the oldest
         others = [each for each in self._recent if each != stage_id]
         # Expect first the stages that ran since this stage's last use, in the same order. Then expect the older stages,
         # the most recent first. For example, if A, B, C, D, E have run and C runs again, expect D, E, B, A.
@@ -40,6 +40,7 @@ class EvictionOrder:
                 chosen.append(users)
                 lacking -= sizes[users]
         # Keep a chosen group on the GPU after all, if the other chosen groups free enough without it.
+        # A negative `lacking` is the number of bytes that would be freed needlessly.
         for users in chosen[::-1]:
             if lacking + sizes[users] <= 0:
                 chosen.remove(users)
