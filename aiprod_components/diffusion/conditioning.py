@@ -17,10 +17,10 @@ from torch import Tensor
 
 @dataclass(frozen=True)
 class Conditioning:
-    """Holds the clean latents that sampling starts from.
+    """Holds the latents before any noise is added, with the pinned latents in place. Sampling starts from a noised copy.
 
     `denoise_mask` scales each position's noise level: at 0 the position keeps its clean value, and at 1 it is
-    generated freely.
+    generated freely. In the shapes, `*space` stands for the spatial axes, such as H W.
     """
 
     clean: Float[Tensor, "1 C T *space"]

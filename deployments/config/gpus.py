@@ -26,22 +26,22 @@ def gpus_errors(config: ServeConfig) -> Iterator[Mistake]:
     # The deployments that a policy scales, by APPLICATION.DEPLOYMENT. `FAMILY`, the root of an application, is left out.
     scaled = {each.qualified_name: each for each in config.deployments if each.application in policies and each.name != FAMILY}
     for application, policy in policies.items():
-        for number, gpus in enumerate(policy.cards):
+        for number, pool in enumerate(policy.cards):
             at = f"{application}.autoscaling_policy.policy_kwargs.cards.{number}"  # the option's path, for messages
-            for name in gpus.deployments:
+            for name in pool.deployments:
                 if name not in scaled:
                     hint = meant_or_all(name, scaled, others="it scales")  # "did you mean X?", or else "it scales X, Y, Z"
                     yield mistake(f"{at}.deployments", f"has {name}, which WorkPolicy does not scale; {hint}")
                     continue
-                # The deployment's own application must list it in exactly one pool, and that pool must equal this pool.
+                # The deployment's own application must list it in exactly one pool, and that pool must equal `pool`.
                 owner = name.rpartition(".")[0]
                 owners_pools = [each for each in policies[owner].cards if name in each.deployments]
-                if owners_pools != [gpus]:
+                if owners_pools != [pool]:
                     way_out = f"write this entry in the policy of {owner} too, and no other with it"
                     yield mistake(f"{at}.deployments", f"has {name}, whose own cards differ; {way_out}")
-                yield from _deployment_errors(scaled[name], gpus.deployments[name], at=name)
-            if gpus.deployments.keys() <= scaled.keys():
-                yield from _count_errors(gpus, scaled, at=at)
+                yield from _deployment_errors(scaled[name], pool.deployments[name], at=name)
+            if pool.deployments.keys() <= scaled.keys():
+                yield from _count_errors(pool, scaled, at=at)
 
 
 def _deployment_errors(deployment: Deployment, gpus_per_replica: int, *, at: str) -> Iterator[Mistake]:

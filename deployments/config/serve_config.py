@@ -55,7 +55,7 @@ SECTION_SCHEMAS: dict[str, type[BaseModel]] = {"ray_actor_options": RayActorOpti
 
 
 class _Replicas(BaseModel):
-    """Parses `num_replicas`, to detect a number in quotes, such as "2". Serve accepts quotes around all other numbers."""
+    """Parses `num_replicas`, to correct a number in quotes, such as "2". This is the only number that Serve refuses in quotes."""
 
     num_replicas: int | Literal["auto"] | None = None
 

@@ -1,6 +1,7 @@
 """Decide how to retry a job after a transient error.
 
-A "try" is one run of the job's plan. After a failed try, there are three decisions:
+A "try" is one run of the job's plan. An attempt lasts from a dispatcher's claim until the job ends or is requeued,
+and may consist of several tries. After a failed try, there are three decisions:
 - How long the job waits.
 - Whether the dispatcher keeps the job and tries again in the same attempt, or requeues the job for a new attempt.
 - Whether the failed try counts. A job fails when `max_attempts` tries have counted, or when it has waited for
@@ -29,7 +30,8 @@ MAX_SECONDS = 30.0  # upper limit of that tripled delay
 # After this many failed tries, a bystander's tries count too. The job may only look like a bystander, because its call
 # kills the replica before the replica can report that the call has started.
 MAX_BYSTANDER_TRIES = 20
-# While an obstacle such as a full disk lasts, a batch job's delay grows up to this many times the setting `refused_seconds`.
+# After an obstacle such as a full disk, the delay is the dispatcher's setting `refused_seconds`. For a job of a batch,
+# that delay is multiplied by the attempt's number, but by no more than this factor.
 MAX_DELAY_FACTOR = 20
 
 

@@ -38,8 +38,9 @@ Content = Callable[[], bytes | memoryview]  # returns a file's content; it is ca
 def is_worth_storing(sealed: Sealed, *, seconds: float, is_needed: bool = False) -> bool:
     """Return whether to store the result in the envelope `sealed`, which took `seconds` to compute.
 
-    The result's type must be one that a cache file can hold (KINDS). A result that `is_needed` later is then always
-    stored. Any other result is stored only if computing it took longer than storing it would.
+    A result is worth storing if computing it took longer than storing it would. Set `is_needed` to skip that comparison,
+    as for a draft that will be finished later. A result is never stored if a cache file cannot hold its type.
+    `KINDS` names the types that a file can hold.
     """
     return sealed.kind.__name__ in KINDS and (is_needed or seconds > FILE_SECONDS + sealed.nbytes / BYTES_PER_SECOND)
 

@@ -19,10 +19,10 @@ from aiprod_components.warm_up import warm_up
 
 
 class SwappableStage:
-    """Holds a stage whose weights can be replaced. `stage` is the loaded stage, or None before `load`.
+    """Holds a stage whose weights can be replaced.
 
-    `weights` is the folder whose weights replace the family's weights in this stage, or None if nothing is replaced.
-    `ranks` are the processes of a multi-GPU replica. `vae_budget` is the GPU memory that a VAE may use for its tiles.
+    `name` is the stage's name, such as "denoiser". `ranks` are the processes of a multi-GPU replica.
+    `vae_budget` is the GPU memory that a VAE may use for its tiles.
     """
 
     def __init__(
@@ -34,9 +34,9 @@ class SwappableStage:
         self._device = device
         self._ranks = ranks
         self._vae_budget = vae_budget
-        self._served = family  # the family that `stage` was loaded from; unlike `family`, it includes `weights`
-        self.weights: str | None = None
-        self.stage: Any = None
+        self._served = family  # the family as it was loaded; unlike `self.family`, it has the replacement weights
+        self.weights: str | None = None  # the folder of the replacement weights, or None for the family's own
+        self.stage: Any = None  # the loaded stage, or None before `load`
         self._failure: str | None = None
         self._shared: SharedStage | None = None  # the same object as `stage`, if it is a stage that can span several ranks
 

@@ -33,6 +33,7 @@ async def create_for_waiting_client(
     """
     with service.reserve_stream(caller):
         # Create the job in a task of its own, which finishes even if the client disconnects meanwhile.
+        # The job's position in the queue is not looked up, since the client only waits for the result.
         creating = _detach(service.create(body, caller=caller, idempotency_key=idempotency_key, with_position=False))
         del body  # the uploaded files must not stay in memory while the client waits
         if idempotency_key is not None:

@@ -44,7 +44,7 @@ class PreparedImage:
 # What `prepare` returns. A "tail" is the last frames of a clip, which are encoded as the start of the next clip.
 # The two calls that encode a tail read no file, so `prepare` returns them unchanged.
 _Prepared = PreparedImage | PreparedFrames | EncodeTail | EncodeDecodedTail
-_Call = EncodeImage | FramesCall | _Prepared
+_Call = EncodeImage | FramesCall | _Prepared  # `run` accepts a call either before or after `prepare`
 
 
 class VAEEncoder:

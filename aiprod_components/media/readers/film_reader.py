@@ -43,7 +43,9 @@ from aiprod_components.media.sandbox.image_tasks import Answer
 BUFFER_BYTES = 1 << 20  # bytes of the read buffer
 SEEK_MARGIN_SECONDS = 2  # seek this many seconds too early, since frames right after a keyframe may depend on frames before it
 # An mp4's movie header (the box `mvhd`) states the file's duration. The header's first byte is its version.
-# For each version: the struct that reads the ticks per second and the duration in ticks, and the duration that means "unknown".
+# Each version maps to a pair:
+# - A struct that skips the header's first 12 or 20 bytes, and reads the ticks per second and the duration in ticks.
+# - The duration that means "unknown".
 MOVIE_HEADERS = {b"\0": (struct.Struct(">12xII"), 2**32 - 1), b"\1": (struct.Struct(">20xIQ"), 2**64 - 1)}
 
 
@@ -72,13 +74,13 @@ def scan_video_file(descriptor: int, *, field: str, side: int) -> Iterator[Answe
                     played_end = max(played_end, packet_end)
             if packet.stream.index != stream.index:
                 continue
-            intact_packets += packet.size > 0 and not packet.is_corrupt
+            intact_packets += packet.size > 0 and not packet.is_corrupt  # adds 1 or 0
             for frame in decoder.decode(packet):
                 if frame.pts is None or frame.time_base is None:
                     continue
                 if thumbnail_size == (0, 0):
                     properties = _properties_of(container, stream, frame, side=side)
-                    thumbnail_size = properties["small"]
+                    thumbnail_size = properties["small"]  # the thumbnails' (width, height)
                     yield properties, b""
                 video_end = (frame.pts + (frame.duration or 0)) * frame.time_base
                 yield {"at": float(frame.pts * frame.time_base)}, _thumbnail(frame, thumbnail_size).tobytes()

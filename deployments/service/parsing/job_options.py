@@ -23,8 +23,8 @@ class JobFields(BaseModel):
         default=None,
         gt=0,
         allow_inf_nan=False,
-        description="How soon you need the video. Where videos divide a replica's GPUs, it gets GPUs before your other videos. "
-        "A late video still completes.",
+        description="How soon you need the video. If several videos share the GPUs of a replica, a video with a deadline gets GPUs "
+        "before your other videos. A late video still completes.",
     )
     webhook_url: Annotated[str, StringConstraints(strip_whitespace=True)] = Field(
         default="", max_length=2000, description="URL to notify when the video is completed, failed or cancelled."

@@ -8,8 +8,8 @@ A body uses OpenAI's field names. A pipeline's request names some of these field
     input_reference  image
     fps              frame_rate
 
-Other fields have the same name in both, so a new pipeline needs no change here. `body_model` builds the pydantic
-model that validates a body for one pipeline. Media come as data URLs or files (`uploads.py`).
+Other fields that a body can set have the same name in both, so a new pipeline needs no change here. `body_model` builds
+the pydantic model that validates a body for one pipeline. Media come as data URLs or files (`uploads.py`).
 """
 
 import json
@@ -85,10 +85,14 @@ from deployments.service.parsing.uploads import MEDIA, MEDIA_NAMES, Uploads, unw
 # Maps a field's name in a pipeline's request to its name in a client's body, where the two differ.
 RENAMED = {"frame_rate": "fps", "image": "input_reference", "extends": "video"}
 PART_OF = {"height": "size", "width": "size"}  # request fields that clients set through another field
-INTERNAL = ("extends",)  # request fields that clients cannot set; the server sets `extends` when it extends a video
+# Request fields that clients cannot set. The server sets `extends` when it extends a video. That field is in RENAMED
+# so that its errors name `video`, the field in which the client names the video to extend.
+INTERNAL = ("extends",)
 AUTO = "auto"  # `size: "auto"` means the same as leaving `size` out
-# Without a size, the video gets the aspect ratio of the input, and as many pixels as the default size has.
-SIZE_HELP = "WIDTHxHEIGHT in pixels. Left out or `auto`: the shape of a given image or video, at the default's area."
+SIZE_HELP = (
+    "WIDTHxHEIGHT in pixels. If left out or `auto`, the video gets the aspect ratio of the input image or video, "
+    "and as many pixels as the default size has."
+)
 # WIDTHxHEIGHT, also with spaces, another multiplication sign, or numbers such as 512.0.
 SIZE = re.compile(r"\s*(\d{1,5})(?:\.0+)?\s*[xX×*]\s*(\d{1,5})(?:\.0+)?\s*")
 
