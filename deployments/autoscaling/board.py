@@ -26,7 +26,8 @@ GONE_SECONDS = 30.0  # a deployment without a post for this long counts as delet
 # have been lost with a node, so the other deployments then free a GPU for it.
 OVERDUE_STARTS = 10
 MAX_STARTUP_WAIT_SECONDS = 600.0  # max time that a new cluster's other applications wait for a deployment's first replicas
-# A deployment that does not start on the freed GPU either is probably broken. So each further wait is this many times longer.
+# If an overdue deployment does not start even on a GPU that was freed for it, the deployment is probably broken.
+# So the time until it is overdue again grows by this factor each time.
 BACKOFF_FACTOR = 8
 
 

@@ -29,7 +29,9 @@ def policy_errors(application: Mapping[str, Any], *, at: str, stages: Collection
         arguments = policy.get("policy_kwargs") or {}
         # `correct_slips` fixes obvious typos in `arguments` in place, and returns the errors that remain.
         for error in correct_slips(arguments, PolicyArgs):
-            yield Mistake(*describe_validation_error(arguments, error, PolicyArgs, at=f"{at}.autoscaling_policy.policy_kwargs"))
+            arguments_path = f"{at}.autoscaling_policy.policy_kwargs"
+            field_and_message = describe_validation_error(arguments, error, PolicyArgs, at=arguments_path)
+            yield Mistake(*field_and_message)
         yield from _stage_errors([each for each in deployments if each.name in stages], at=at)
     elif application.get("import_path", "").endswith(":family"):  # the application serves a model family
         yield mistake(

@@ -70,7 +70,7 @@ class BatchService:
     def reserve_upload(self, caller: Caller) -> Iterator[ChargeBytes]:
         """Count an upload as in progress while the `with` block runs. Raises RateLimitedError if the tenant has too many.
 
-        Yields a function with which the caller counts the upload's bytes against the memory budget.
+        Yields a function that counts bytes against the memory budget. Call it with the sizes of the data that arrive.
         """
         if self._uploads[caller.tenant] >= MAX_UPLOADS:
             raise RateLimitedError(f"{MAX_UPLOADS} of your files are being uploaded; try again when one is stored")

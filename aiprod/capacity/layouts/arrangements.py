@@ -26,7 +26,7 @@ PlacementRule = Callable[[Group, GPUSupply], bool]  # whether a group may run on
 
 # The planner removes surplus replicas of a stage, within two limits.
 # First, the stage must stay "light": each remaining replica is busy for at most this fraction of the time.
-# On a shared GPU, calls would have to queue for a busier replica.
+# A busier replica would make the stage's calls queue, since the replica shares its GPU with other stages.
 MAX_LIGHT_UTILIZATION = 0.25
 # Second, the time per video may grow by at most this factor.
 MAX_SLOWDOWN = 1.002

@@ -39,7 +39,8 @@ def train_new_model(
         return {"folder": None, "results": [], **_plan_without_clips(source, overrides, parts=parts, workers=workers)}
     fit = partial(fit_recipe, workers=workers)  # adapts the recipe to the GPU and the time budget
 
-    # `supervised` calls this function with a watcher, which shows progress. The call is repeated after a damaged file.
+    # `supervised` calls this function with a watcher, which shows progress. If a damaged clip or cache file makes the
+    # function fail, `supervised` calls it again.
     def plan_and_train(watcher: "Watcher") -> dict[str, Any]:
         nonlocal anew
         run = plan_model(source, overrides, parts=parts, folder=folder, watcher=watcher, fit=fit, anew=anew, workers=workers)

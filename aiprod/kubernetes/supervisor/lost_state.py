@@ -55,7 +55,9 @@ class StateWatch:
         # A head pod that outlives its grace period is on a lost node. KubeRay still counts that pod, and so starts no other head.
         is_stranded = bool(heads) and all(pod.is_overdue for pod in heads)
         # `seconds(condition)` returns for how long the condition has been true without interruption.
+        # Serve counts as down only while KubeRay, too, reports no applications for the cluster.
         is_down = self._down_timer.seconds(self._state is HeadState.DOWN and not active.applications) >= LOST_SECONDS
+        # Wait until a second check has confirmed that Redis lacks Ray's records.
         is_forgotten = self._forgotten_timer.seconds(self._state is HeadState.FORGOTTEN) > RECHECK_SECONDS
 
         # A cluster that was marked as lost has recovered: in both of these states, its applications run.

@@ -56,7 +56,8 @@ def _device_of(recipe: ModelRecipe) -> TargetDevice:
     requested_budget = None if recipe.memory is None else _memory_budget(recipe.memory)
     if recipe.card is not None:
         gpu = find_gpu(recipe.card, also=OLDER_GPUS)
-        # The speed stays unknown if the GPU has no rated TFLOP/s, or if measurements have replaced its data sheet.
+        # The method `speed` starts from a data sheet's TFLOP/s. So the speed stays unknown for a GPU without that rating,
+        # and for a GPU whose figures were measured (`gpu.measured`) instead of taken from a data sheet.
         datasheet = gpu if gpu.tflops and gpu.measured is None else None
         return TargetDevice(gpu.name, _memory_budget(recipe.memory or gpu.nominal_gb), datasheet, has_bfloat16=gpu.has_bfloat16)
     kind = torch.device(recipe.device).type

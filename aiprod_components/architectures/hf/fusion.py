@@ -1,8 +1,10 @@
 """Fuse a LoRA permanently into a network's weights, with stochastic rounding where FP8 would otherwise erase it.
 
-A weight from an FP8 file lies exactly on the FP8 grid. If a LoRA changes it by less than half the grid's spacing, rounding to nearest
-undoes the change. Other weights lie anywhere between two FP8 values, so rounding to nearest preserves their change on average, and adds
-less noise.
+A weight from an FP8 file lies exactly on the FP8 grid. If a LoRA changes it by less than half the grid's spacing,
+rounding to nearest undoes the change. Stochastic rounding preserves the change on average, but adds more noise.
+
+Weights from other files lie anywhere between two FP8 values. Rounding to nearest already preserves their change on
+average, so they need no stochastic rounding.
 """
 
 import zlib

@@ -1,7 +1,7 @@
 """Check a diffusers folder of LTX-2 and find out its version, variant and licence.
 
-The variant is either "dev", which samples with guidance, or "distilled". A "part" is a component with its own
-subfolder, such as `vae`.
+The variant is either "distilled" or "dev". "dev" samples with guidance, and so is also called "guided" here.
+A "part" is a component with its own subfolder, such as `vae`.
 
 The check runs whenever a config is checked or a replica starts, so it reads only configs and the headers of weight
 files. It ignores files that diffusers would not load, since a folder may also hold weights in other formats.

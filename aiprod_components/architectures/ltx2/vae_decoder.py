@@ -1,6 +1,6 @@
 """Decode LTX-2's latents to frames, in tiles and on several ranks if needed.
 
-The base class `VideoDecoder` writes the frames to a video file.
+The base class `MultiRankDecoder` manages the ranks. Its own base class, `VideoDecoder`, writes the frames to a video file.
 """
 
 from collections.abc import Iterable, Iterator
@@ -25,7 +25,7 @@ from aiprod_components.tensors import Latents
 
 
 class LTX2VAEDecoder(MultiRankDecoder):
-    """The VAE decoder stage. Each rank holds a VAE in a `TileDecoder`; the base class stores this process's in `self._local`."""
+    """The VAE decoder stage. Each rank has a `TileDecoder`, which holds a VAE. `self._local` is this process's `TileDecoder`."""
 
     def __init__(self, family: LTX2Family, *, device: torch.device, ranks: Ranks | None = None) -> None:
         """Load the VAE. With `ranks`, other processes decode some of the tiles."""

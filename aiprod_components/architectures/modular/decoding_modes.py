@@ -49,6 +49,7 @@ class WholeVideoDecoding:
     def working_bytes(self, vae: Any, video: VideoShape) -> float:
         tile_pixels = video.num_frames * min(video.height, vae.tile_sample_min_height) * min(video.width, vae.tile_sample_min_width)
         # The larger of two peaks: one tile's activations beside the RGB video, or all copies of that video.
+        # The RGB video has 3 values for each pixel.
         return vae.dtype.itemsize * max(self.VALUES_PER_PIXEL * tile_pixels + 3 * video.pixels, 3 * self.COPIES * video.pixels)
 
     def frames(

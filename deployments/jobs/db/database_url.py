@@ -46,7 +46,7 @@ LIBPQ_OPTION_NAMES = {
     "ApplicationName": "application_name",
     "connectTimeout": "connect_timeout",
     "channelBinding": "channel_binding",
-    "currentSchema": "schema",
+    "currentSchema": "schema",  # libpq has no such option, so `schema` is later turned into PostgreSQL's `search_path`
 }
 # Other drivers' SSL settings, with libpq's `sslmode` for each.
 SSL_MODES = {"true": "require", "false": "disable", "no-verify": "require"}

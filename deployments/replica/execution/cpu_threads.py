@@ -22,8 +22,8 @@ from deployments.telemetry.logs import logger
 log = logger(__name__)
 
 # The niceness (as in Unix `nice`: higher means a lower priority) of a stage that computes on the CPU.
-# Stages that come earlier in a plan get a lower priority, so that the oldest requests finish first.
-# Each 3 points halve a thread's share of the CPU. Unlisted stages keep the normal priority.
+# Only the sampling stages are listed; all other stages keep the normal priority, 0. A sampling stage that comes earlier
+# in a plan gets a lower priority, so that the oldest requests finish first. Each 3 points halve a thread's share of the CPU.
 NICENESS = {"denoiser": 6, "denoiser_2": 3, "refiner": 3}
 
 Threads = int | Literal["auto"]
