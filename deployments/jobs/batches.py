@@ -33,9 +33,9 @@ from deployments.jobs.tenants import lock_tenant
 
 EXPIRED = "expired"  # the outcome of a batch that has passed its deadline
 AT_ONCE = 500  # lines that are read or deleted in one transaction
-# The column `batch_lines.place` is null for an open line. For ended lines, it counts 1, 2, 3, ... For a deferred line,
-# it is DEFERRED. A server of an older release, which knows no deferred lines, treats such a line as neither open nor
-# ended, and leaves it alone.
+# The column `batch_lines.place` numbers a batch's lines in the order in which they have ended: 1, 2, 3, ...
+# It is null for an open line, and DEFERRED for a deferred line. A server of an older release, which knows no deferred
+# lines, treats such a line as neither open nor ended, and leaves it alone.
 DEFERRED = 0
 
 

@@ -29,7 +29,8 @@ SPEC_HASH_ANNOTATION = "ray.io/hash-without-replicas-and-workers-to-delete"  # K
 DRAINED_ANNOTATION = "aiprod-drained"  # the cluster was drained: it was told to claim no more jobs
 RECOVERING = "undone"  # the value of DRAINED_ANNOTATION after the drain was undone, while the cluster's stages load again
 # The supervisor has given up on starting this cluster, because it lacks weights or makes no progress.
-# The value is `Service.attempt` at that time. When the user changes the spec or the deadline, the cluster gets another chance.
+# The value identifies the RayService's spec and progress deadline (DEADLINE_ANNOTATION, below) at that time.
+# When the user changes either, the value is out of date, and the cluster gets another chance.
 GIVEN_UP_ANNOTATION = "aiprod-hopeless"
 # What the cluster was waiting for when it was given up. This is recorded because the pods that show the cause are deleted later.
 CAUSE_ANNOTATION = "aiprod-waited-for"

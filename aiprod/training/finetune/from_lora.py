@@ -23,9 +23,10 @@ def load_initial_lora(recipe: TuningRecipe, family: Family, expert: Expert[Famil
     `expert` is the denoiser. Some models have two, for high and for low noise, each with its own LoRA.
     Raises InvalidRequestError if the LoRA cannot be trained further.
     """
-    # With two denoisers, NAME may stand for two of the family's LoRAs: NAME_high_noise and NAME_low_noise.
+    # With two denoisers, `--from-lora NAME` may stand for two of the family's LoRAs: NAME_high_noise and NAME_low_noise.
     known = family.loras if family.has_two_transformers else ()
     files = [_describe(name, family) for given in recipe.from_lora for name in expand_pair_name(given, known=known)]
+    # `expert.noise` is "high" or "low", or None if the model has only one denoiser.
     matching = [file for file in files if expert.noise is None or file.noise in ("both", expert.noise)]
     if not matching:
         return None

@@ -40,8 +40,9 @@ class TinyDecoderObjective(Objective[TinyDecoderRecipe, TinyDecoder]):
         self.vae = load_model(VideoVAE, VideoVAEConfig, workspace.weights / "vae").to(self.device)
 
     def prepare(self) -> None:
-        """Initialize the weights. If `start_from` is set, load the model's existing tiny decoder. Otherwise, start with grey frames."""
+        """Initialize the weights. With `start_from`, load the workspace's existing tiny decoder. Otherwise, start with grey frames."""
         if self.recipe.start_from is not None:
+            # The workspace's folder of weights holds an AIPROD v2 model (`FAMILY`). `OWN_FILE` is its tiny decoder's file.
             latent_format = make_family(FAMILY, weights=str(self.workspace.weights)).tiny_decoder_format
             assert latent_format is not None
             self.model.load_state_dict(read_tiny_decoder(self.workspace.weights / OWN_FILE, latent_format).state_dict())

@@ -33,9 +33,11 @@ def check_output(output: Path, progress: Progress, *, former_output: Path | None
     folder was copied from another run. The copy may switch to a new output folder, while the original keeps `former_output`.
     """
     folder = progress.folder
+    # The run's folder must not lie inside `output`. Otherwise a user who shares the model would share the captions too.
     if folder.resolve().is_relative_to(output.resolve()):
         message = f"the run's folder {folder} has your captions, and lies in the model's; name another --folder"
         raise InvalidRequestError(message, field="folder")
+    # A new run's folder must not already have any of the files and subfolders that the run writes.
     if former_output is None:
         check_folder(folder, names=(*starts.RUN_FILES, *RUN_ENTRIES), field="folder")
     # The output must not lie in a subfolder that the run needs for itself. This is not enforced if the previous start

@@ -49,7 +49,10 @@ class Speedups(Protocol):
         ...
 
     def shard_arguments(self, shards: Shards, arguments: tuple[Any, ...]) -> tuple[Any, ...]:
-        """Return `arguments`, a block's arguments after the tokens. Those with a value per token are cut to this rank's shard."""
+        """Cut each argument that has a value per token to this rank's shard, and return all arguments.
+
+        `arguments` are a block's arguments without the first one, which holds the tokens.
+        """
         ...
 
 

@@ -58,7 +58,8 @@ class _Part:
 class Downloads:
     """Sends files. A download holds one part at a time.
 
-    The size of a part follows the client's speed. If the client read 1 MB of a part in time, the next part has 2 MB.
+    The size of a part follows the client's speed. If the client read 1 MB of a part within MAX_BUFFER_SECONDS,
+    the next part has 2 MB.
     """
 
     def __init__(self, read: ReadRange) -> None:

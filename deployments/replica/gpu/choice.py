@@ -47,13 +47,13 @@ def take_gpu() -> str | None:
 
 @cache
 def _taken_gpu() -> tuple[str, BaseFileLock]:
-    """Lock one of the deployment's GPUs, and return its name and the lock. `@cache` keeps the lock alive until the process exits."""
+    """Lock one of the deployment's GPUs, and return its CUDA name and the lock. `@cache` keeps the lock alive until the process exits."""
     context = ray.get_runtime_context()
     if context.get_placement_group_id() is not None:
         raise ConfigError(f"{GPUS} does not go with placement_group_bundles; leave it out of the config")
     replica = serve.get_replica_context()
-    name = quote(f"{replica.app_name}.{replica.deployment}", safe="")
-    folder = Path(tempfile.gettempdir(), f"aiprod-cards-{context.get_node_id()}", name)
+    deployment_name = quote(f"{replica.app_name}.{replica.deployment}", safe="")
+    folder = Path(tempfile.gettempdir(), f"aiprod-cards-{context.get_node_id()}", deployment_name)
     return lock_gpu(named_gpus(), folder, timeout=GPU_WAIT_SECONDS)
 
 
