@@ -36,7 +36,7 @@ HELD_OUT_REASON = "is held out beside the folder train; to train on it, rename t
 class Companion:
     """Describes a kind of file that belongs to a clip, such as its mask."""
 
-    name: str  # the field of `Row` that holds the file
+    name: str  # the field that holds the file in a clip's description (`Row` in `rows.py`)
     folders: tuple[str, ...]  # usual names of the folder with such files
     label: str  # OneTrainer's suffix for such a file, as in a-masklabel.png
 
@@ -54,6 +54,7 @@ def find_namesake(folder: Path, stem: str, folders: FileFinder) -> Path | None:
     `folders` does the search, and caches each folder's listing.
     """
     files = (file for file in folders.namesakes(folder, stem) if file.suffix.lower() not in NON_CLIP_ENDINGS)
+    # False sorts before True. So videos come first, then images, and then files with unknown endings.
     return min(files, key=lambda file: (file.suffix.lower() not in MEDIA_ENDINGS, is_image(file)), default=None)
 
 

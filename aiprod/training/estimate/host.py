@@ -53,7 +53,8 @@ TYPICAL_COSTS = HostCosts(
 def host_costs(recipe: ModelRecipe, footage: Footage | None) -> HostCosts:
     """Measure the costs on this machine with the dataset `footage`. Without a dataset, return typical costs.
 
-    Measurements are cached, because they vary. A run with a time budget then gets the number of steps that was estimated for it.
+    A run with a time budget derives its number of steps from these costs, and measurements vary. So the costs are
+    cached. Otherwise the run could get a different number of steps than an earlier estimate has shown.
     """
     if footage is None:
         # Four of the tasks work on resized frames, so their costs grow with the frame area that the recipe asks for.

@@ -31,7 +31,8 @@ FRAME_CACHE_BYTES = 4 * 2**30  # size of the cache of decoded frames
 # How many crops (also called windows) are cut from a cached span, on average, before another span replaces it.
 # The number is high because decoding one span takes as long as 50 training steps of the VAE on an H100.
 CROPS_PER_SPAN = 128
-# Replaces CROPS_PER_SPAN in least-squares fits. A fit uses few crops in total, so it must change spans sooner to see many.
+# Replaces CROPS_PER_SPAN for weights that are fitted by least squares instead of trained, such as the preview network's.
+# A fit uses few crops in total, so it must change spans sooner to see many spans.
 FITTED_CROPS_PER_SPAN = 16
 HELD_OUT_SPANS = 16  # max number of spans that validation uses
 MAX_SPANS_PER_DECODE = 16  # max neighbouring spans of a clip that are decoded together

@@ -44,14 +44,14 @@ class Row(NamedTuple):
     video_input: Query | None  # the video latents and their noise levels
     audio_input: Query | None  # the audio latents and their noise levels
     guides: GuideTokens  # extra tokens that condition the video
-    embeds: Float[Tensor, "1 S E"]  # the prompt embeddings
+    embeds: Float[Tensor, "1 S E"]  # the prompt embeddings: S tokens of width E
     mask: Bool[Tensor, "1 S"]  # which prompt tokens are not padding
     skipped_blocks: tuple[int, ...] = ()  # attention blocks whose self-attention is skipped
     has_cross_attention: bool = True  # whether video and audio attend to each other
     loras: tuple[LoraUse, ...] = ()
     # The residuals: what the blocks added to the tokens when this guidance pass was last computed. Reusing them skips the blocks.
-    # With the option `cache`, `stages/block_cache.py` decides whether to reuse them.
-    # Without that option, the field is set only if this pass is to be skipped.
+    # If the model's option `cache` is on, `stages/block_cache.py` decides whether to reuse the residuals.
+    # If that option is off, `computed` is None unless the request skips this pass in this sampler step.
     computed: BlockResiduals | None = None
     group: int = 1  # how many consecutive video tokens share a noise level
     remembers: bool = False  # whether to store this pass's residuals, because the next sampler step skips the pass and reuses them

@@ -58,7 +58,10 @@ class TiledAttention:
         self._before = before
 
     def project(self, attn: Any, tokens: Float[Tensor, "B N W"]) -> tuple[Heads, ...]:
-        """Compute the gate with diffusers' attention layer `attn`. The caller passes the gate to `attend`, after q, k and v."""
+        """Compute each token's gate, which weights the coarse attention. The caller passes it to `attend`, after q, k and v.
+
+        `attn` is diffusers' attention layer, which holds the gate's weights. W is the width of a token.
+        """
         return (attn.to_gate_compress(tokens).unflatten(2, (attn.heads, -1)),)
 
     @torch.compiler.disable  # compiled code would use the PyTorch fallbacks instead of the Triton kernels

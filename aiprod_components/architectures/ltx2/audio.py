@@ -2,6 +2,8 @@
 
 The audio VAE works on log-mel spectrograms, as in AudioLDM (Liu et al. 2023). They use windows of 1024 samples
 and Slaney's mel scale. The sample rate, the hop length and the number of mel bands come from the VAE's config.
+
+In the shapes, a waveform has N samples. Audio latents have A channels, L time steps and F frequency bins.
 """
 
 import torch

@@ -19,8 +19,8 @@ STATIC = "static"  # the "move" of a camera that stands still
 # Punctuation that ends a sentence or a clause, in several scripts. A negation usually applies only to its own clause.
 SENTENCE_END = re.compile(r"[.!?;。؟।]")
 CLAUSE_END = re.compile(r"[,、،]| but ")
-# Words that indicate a list, such as "or" in several languages, or other camera moves. In a list, a negation also
-# applies after a comma: "no pan, tilt or dolly in".
+# In a list, a negation also applies after a comma: "no pan, tilt or dolly in". Three kinds of word indicate a list:
+# "or" and "nor" in several languages, the names of camera moves, and words that begin a list of things to avoid.
 LIST_WORDS = re.compile(r" (n?or|oder|noch|ou|ni|или|pans?|panning|tilts?|zooms?|zooming|dolly|jib|avoid|negative|without) |或")
 # A dolly and a jib are also pieces of equipment, and Dolly is a name. So a phrase that begins with one of these words
 # counts as a move only if its clause mentions the camera, or if the text after the phrase matches `AFTER_MOVE`.

@@ -15,8 +15,8 @@ from aiprod_components.values import Footage, InputAudio, InputImage
 # The JSON key that marks each type of upload. For example, an image is stored as
 # {"picture": its SHA-256, "known": its measured properties}.
 MEDIA: dict[str, type[InputImage | Footage | InputAudio]] = {"picture": InputImage, "footage": Footage, "sound": InputAudio}
-# Fields that a stored job may hold although its pipeline does not have them. Loading drops such a field.
-# Any other field that the pipeline lacks is an error.
+# Fields that a stored job may hold although its pipeline does not have them, as when an older server has stored the job.
+# Loading drops such a field. Any other field that the pipeline lacks is an error.
 IGNORED_IF_INAPPLICABLE = (
     *("height", "width", "image", "first_frame_model", "loras", "camera", "double_frame_rate", "next_prompts", "extends"),
     *("enhance_prompt", "best_of", "quality_threshold", "output_format", "modality_guidance_scale", "audio_guidance"),
