@@ -29,15 +29,16 @@ from aiprod_components.values import Finding, Footage, Video
 from aiprod_components.watermarks import Watermark
 
 Pixels = UInt8[Tensor, "1 t H W 3"]
-CHUNK = 16  # the number of frames that are copied from the GPU to RAM at a time
-PIECE_BYTES = 100_000_000  # a larger chunk of frames is split into pieces of at most this size: about 16 frames of 1080p
+CHUNK = 16  # the number of frames that are copied from the GPU to RAM at a time, where a decoder does not choose its own
+# A decoder may deliver its frames in chunks of any length. A chunk with more bytes than this is split into pieces.
+PIECE_BYTES = 100_000_000  # about 16 frames of 1080p
 CACHED_BYTES = 4_000_000  # a thread watermarks about this many bytes of frames at a time, few enough for the CPU's cache
 
 
 def make_video(chunks: Iterator[Pixels], call: DecodeVideo, *, watermark: Watermark | None, encoder: Encoder) -> Video:
     """Encode chunks of frames as they arrive, and return the finished video.
 
-    The video's `digest` is the SHA-256 of the watermarked frames.
+    The video's `frames_digest` is the SHA-256 of the watermarked frames.
     """
     digest = hashlib.sha256()
     check = TechnicalCheck(call.video.frame_rate)

@@ -44,7 +44,7 @@ def requeue_ended(connection: Connection, ids: Collection[str]) -> list[Job]:
     """Requeue those of the jobs that can be retried, and return them."""
     if revived := run_update(connection, REQUEUE_ENDED, ids=list(ids)):
         _rename_analytics_rows(connection, revived)
-        readmit(connection, revived)
+        readmit(connection, revived)  # counts the jobs towards their tenants' limits again, and undoes their refunds
     return revived
 
 

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 DEFAULT_REPORT = Path("aiprod-gpu-report.json")  # the default file for the report of --gpu
 # The help texts of --model and --request.
-MODEL_HELP = "With --gpu, measure this model's default video instead of the small ones: a short name, ORG/NAME, or a folder."
+MODEL_HELP = "With --gpu, measure this model's default video instead of small test models. Give a short name, ORG/NAME, or a folder."
 REQUEST_HELP = "A field in which the request to --model differs from the default one, such as num_inference_steps=4. Can be repeated."
 
 

@@ -41,8 +41,8 @@ def download_gigabytes(source: str) -> int:
     """Return an upper bound of a model's download size. Raises CheckpointError."""
     if short := catalogue_name(source):
         return download_of(short).most_gb
-    name = find_name(source)
-    return math.ceil(sum(name.sizes.values()) / 1e9) if name else 0
+    on_hub = find_name(source)  # None for a local path, which needs no download; `sizes` has the bytes of each file
+    return math.ceil(sum(on_hub.sizes.values()) / 1e9) if on_hub else 0
 
 
 def pull_command(args: Args) -> list[str]:

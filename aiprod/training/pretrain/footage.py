@@ -30,8 +30,8 @@ from aiprod_components.models.text.languages import find_language
 from aiprod_components.values import VideoShape
 
 MIN_UNCROPPED_FRACTION = 2 / 3  # warn if cropping leaves less than this fraction of a frame
-HELD_OUT_FRACTION = 0.1  # fraction of the videos that are held out
-MAX_HELD_OUT = 64  # max clips that are held out
+HELD_OUT_FRACTION = 0.1  # fraction of the video clips that are held out; still images are never held out
+MAX_HELD_OUT = 64  # upper limit on the number of those held-out clips
 LANGUAGE_FRACTION = 0.1  # a language is listed in the model card if this fraction of the clips has a caption in it
 LANGUAGE_SAMPLE = 1000  # max clips that are sampled to find the captions' languages
 # The denoiser is trained in phases (see `parts.py`). The user can assign clips to a phase by putting them into a

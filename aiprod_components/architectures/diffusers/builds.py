@@ -27,8 +27,8 @@ BATCHED_ARGUMENTS = (
 class TransformerLayout:
     """The structure of one transformer class.
 
-    - `blocks`: the main block lists, in order. All return the same streams. The block cache may skip these blocks when
-      their output would change little.
+    - `blocks`: the main block lists, in order. All return the same streams. With the option `cache`, these blocks are
+      skipped when their output would change little (see `stages/block_cache.py`).
     - `stream`: the index of the video tokens among these streams.
     - `has_text`: whether the prompt tokens are one of these streams.
     - `early_blocks`: a block list that runs before `blocks`, while image and prompt tokens are still separate. It is

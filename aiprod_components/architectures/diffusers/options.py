@@ -12,12 +12,14 @@ from aiprod_components.families.options import AUTO, MemorySaving
 
 # The user documentation of the options below.
 PARALLEL_HELP = (
-    "What the ranks of a denoiser divide: sequence (the tokens), guidance (its two passes), both, or auto: the first that works."
+    "What the ranks of a denoiser divide among themselves: sequence (the tokens), guidance (the two guidance passes), or both. "
+    "auto takes the first of these three that works with the number of ranks."
 )
 # Wan 2.2 A14B has two transformers: one for the sampler steps at high noise, and one for those at low noise.
 SPLIT_HELP = "Serve the low-noise transformer of Wan 2.2 as the stage denoiser_2, so that each pool holds half of the weights."
 SPARSITY_HELP = (
-    "For a Wan that is trained for sparse attention: the fraction of keys that it skips, instead of the published one. 0 is dense."
+    "For a Wan model that is trained for sparse attention: the fraction of keys that attention skips. "
+    "The default is the fraction that was published with the model, if any. 0 means dense attention."
 )
 
 

@@ -54,6 +54,6 @@ def _open_fusion(family: LTX2Family, name: str, device: torch.device) -> Fusion 
     # The first is the LoRA's pinned name on the hub, or else the file's digest.
     file_id = family.hub_names.get(file.path) or digest_of_file(path)
     # The second is the alphas from the LoRA's config, which may be a separate file that the digest does not cover.
-    # `own` has the alphas that are tensors in the LoRA's file, so the first part covers them already.
+    # `alphas.own` has the alphas that are tensors in the LoRA's file, so the first part covers them already.
     config_alphas = replace(alphas, own={})
     return Fusion(layout.layers.keys(), read, device, lora=f"{file_id} {config_alphas}")
