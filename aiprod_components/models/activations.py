@@ -49,5 +49,6 @@ def activation_bytes(config: BackboneConfig, precision: str, *, is_trained: bool
     saved = Activations(*(one_level + levels * (per_token - one_level) for one_level, per_token in pairs))
     if checkpointing:
         blocks = config.attention_blocks + config.convolution_blocks
+        # The backward pass recomputes one block at a time. An attention block needs the most, so it sets the peak.
         return BLOCK_INPUT_BYTES * blocks + saved.attention + saved.outside_blocks_recomputed
     return config.attention_blocks * saved.attention + config.convolution_blocks * saved.convolution + saved.outside_blocks

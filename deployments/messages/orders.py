@@ -56,7 +56,8 @@ class ForJob:
     is_watched: bool = False  # a client watches the job, and wants previews
     dispatcher: str = ""  # replica id of the dispatcher that gets the progress reports
     # A short step sends no progress report itself, but attaches the report to its result (`Sealed.unsent`).
-    # This names the inputs whose attached reports this step must pass on to the dispatcher.
+    # A later step that receives the result passes the report on to the dispatcher.
+    # `carries` names the earlier steps whose reports this step must pass on.
     carries: tuple[str, ...] = ()
     draft: ForDraft = ForDraft()
     retried_at: float | None = None  # when an operator retried the job; None if no operator has

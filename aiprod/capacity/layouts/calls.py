@@ -35,8 +35,8 @@ def calls_of(family: Family, rehearsal: Rehearsal, gpus: Sequence[GPUKind], shar
     `sharing` says how the family divides a sampler step among ranks.
     """
     plan = rehearsal.plan
-    # The numbers of ranks, above 1, on which a call may run. A replica has one of `sharing.sizes` ranks, and may give
-    # the call all of them or only a subgroup.
+    # The numbers of ranks, above 1, on which a call may run. `sharing.sizes` lists how many ranks a replica may have.
+    # The replica may give the call all of its ranks, or only a subgroup.
     sizes = sorted({size for count in sharing.sizes for size in subgroup_sizes(count)} - {1})
     calls: list[CallCost] = []
     for task, step in zip(graph_of(plan).tasks, plan.steps, strict=True):

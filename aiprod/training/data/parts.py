@@ -20,10 +20,10 @@ CROP_COLUMN = "crop"
 PART_COLUMNS = (*RANGE_COLUMNS, CROP_COLUMN, *START_COLUMNS, *END_COLUMNS)
 NUMBER = re.compile(r"-?\d+(?::\d+)*(?:\.\d+)?")  # also a time, such as 0:01:02.5
 DATE = re.compile(r"\d+[-/.]\d+[-/.]\d+")  # a cell with a date holds no time range
-# A range counts as the whole file if its length differs from the file's duration by at most one of these tolerances.
-# The match is not exact, since a cut snaps to a frame or a keyframe.
+# A range counts as the whole file if its length is close to the file's duration. The larger of these two tolerances
+# applies. The match is not exact, since a cut snaps to a frame or a keyframe.
 TOLERANCE_SECONDS = 0.25
-TOLERANCE_FRACTION = 0.1
+TOLERANCE_FRACTION = 0.1  # of the range's length or the file's duration, whichever is longer
 MIN_MILLISECONDS = 500  # a range without a unit may be in milliseconds only if its end minus its start is at least this
 
 

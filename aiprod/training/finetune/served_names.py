@@ -23,15 +23,19 @@ def register_loras(recipe: TuningRecipe, family: Family, *, folder: Path, take_o
     files = lora_files(recipe, family, folder=folder)
 
     def owned_by_others(served: dict[str, Path]) -> list[Path]:
-        """Return the versions in `served` (by LoRA name) that have one of this run's names, but come from another run."""
+        """Return the versions that have one of this run's names, but come from another run.
+
+        `served` maps LoRA names to their published versions. With `take_over_name`, the result is always empty.
+        """
         versions = ((served[file.stem], file) for file in files if file.stem in served and not take_over_name)
         return [version for version, file in versions if not _is_own(version, file)]
 
     if taken := [version for version in owned_by_others(family.trained_lora_files) if _is_usable(version, family)]:
         owner = owner_of(taken[0])
         return owner if owner is not None and owner != folder.resolve() and is_run(owner) else taken[0]
-    # A family finds its LoRAs under several keys, such as the model's name and a hash of its weights' location. Skip a
-    # key under which another run owns the name. That run may have trained other weights with the same model name.
+    # LoRAs are published under several keys, such as the model's name and a hash of its weights' location.
+    # Under one key, another run may still own the LoRA's name: its version passed the check above because this family
+    # cannot use it, for example since it was trained for other weights with the same model name. Skip such a key.
     for key in family.lora_keys:
         if owned_by_others(published_loras(key)):
             continue

@@ -1,9 +1,9 @@
 """Compute the sparse self-attention that some Wan models are trained for.
 
 There are two methods: Video Sparse Attention (VSA, https://arxiv.org/abs/2505.13389) and Sparse-Linear Attention
-(SLA, https://arxiv.org/abs/2509.24006). Both split the queries and the keys into blocks. Each query block attends
-exactly to only a few key blocks: those whose mean key best matches the block's mean query. A learned estimate stands in
-for the other keys. Both methods compute each head independently, so ranks can divide the heads among them.
+(SLA, https://arxiv.org/abs/2509.24006). Both split the queries and the keys into blocks. For each query block, exact
+attention covers only a few key blocks: those whose mean key best matches the block's mean query. A learned estimate
+stands in for the other keys. Both methods compute each head independently, so ranks can divide the heads among them.
 """
 
 from typing import Any

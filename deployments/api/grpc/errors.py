@@ -17,7 +17,8 @@ from aiprod_components.errors import VideoFailedError
 from deployments.api.proto.aiprod.v1.video_pb2 import Refusal
 from deployments.service.problems import Problem
 
-# Max characters of a status message. Clients accept 8 KiB of trailers (the metadata at the end of a response).
+# Max characters of a status message, which gRPC's Python API calls `details` (unrelated to the google.rpc details).
+# Clients accept 8 KiB of trailers (the metadata at the end of a response).
 # The trailers contain the message twice: as text, and in Base64 inside STATUS_TRAILER.
 MAX_DETAILS_LENGTH = 2700
 STATUS_TRAILER = "grpc-status-details-bin"  # the trailer that carries the google.rpc details

@@ -18,11 +18,13 @@ MAX_BYTES = 35_000_000  # max size of a JSON body, a gRPC message or a form's te
 MAX_MULTIPART_BYTES = MAX_BYTES + video_probe.MAX_BYTES  # max size of a multipart body, which may also have a video file
 MAX_VALUES = 2000  # max values in a body, nested ones included, apart from those in `tracks`; real requests have far fewer
 # The request field `tracks` has motion tracks: paths that things in the video should follow. Each track is a list of points,
-# and each point a list of three numbers. The field has its own limit, in which a track counts as 1 value and a point as 4.
+# and each point a list of three numbers. The field has its own limit on values. Each list counts as a value too, so a
+# point is 4 values, and a track is 1 value plus its points.
 TRACKS = "tracks"
 MAX_TRACK_VALUES = MAX_TRACKS * (1 + 4 * MAX_POINTS)
 # JSON with too many values is refused before it is parsed, by counting these tokens: strings, commas and opening brackets.
-# A value has up to 3 tokens: its key, itself and a comma.
+# An ordinary value has up to 3 tokens: its key, itself and a comma. A value in `tracks` has only 1: the comma or bracket
+# before it. The final 1 is the body's own opening bracket.
 MAX_JSON_TOKENS = 3 * MAX_VALUES + MAX_TRACK_VALUES + 1
 JSON_TOKEN = re.compile(rb'"[^"\\]*+(?:\\.[^"\\]*+)*+"?|[,\[{]', re.DOTALL)
 MAX_EXACT_INTEGER = 2**53  # above this, a double cannot hold every integer
