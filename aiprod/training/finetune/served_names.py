@@ -34,8 +34,8 @@ def register_loras(recipe: TuningRecipe, family: Family, *, folder: Path, take_o
         owner = owner_of(taken[0])
         return owner if owner is not None and owner != folder.resolve() and is_run(owner) else taken[0]
     # LoRAs are published under several keys, such as the model's name and a hash of its weights' location.
-    # Under one key, another run may still own the LoRA's name: its version passed the check above because this family
-    # cannot use it, for example since it was trained for other weights with the same model name. Skip such a key.
+    # Despite the check above, another run may own the LoRA's name under one of the keys. For example, that run may have
+    # trained a LoRA for other weights with the same model name. Skip such a key.
     for key in family.lora_keys:
         if owned_by_others(published_loras(key)):
             continue

@@ -17,7 +17,7 @@ from aiprod_components.errors import VideoFailedError
 from deployments.api.proto.aiprod.v1.video_pb2 import Refusal
 from deployments.service.problems import Problem
 
-# Max characters of a status message, which gRPC's Python API calls `details` (unrelated to the google.rpc details).
+# Max characters of a status message. The constant's name follows gRPC's Python API, which calls that message `details`.
 # Clients accept 8 KiB of trailers (the metadata at the end of a response).
 # The trailers contain the message twice: as text, and in Base64 inside STATUS_TRAILER.
 MAX_DETAILS_LENGTH = 2700
