@@ -1,8 +1,10 @@
 """Compute the SHA-256 of files, and cache it on disk for as long as a file is unchanged.
 
 A file counts as unchanged while its size, mtime and ctime are the same. Programs can restore the mtime, but not the
-ctime. A process locks a large file while it hashes that file. Processes that start together thus hash different files,
-and read each other's digests from the cache.
+ctime.
+
+A process locks a large file while it hashes that file, and other processes take the unlocked files first.
+So processes that start together divide the work, and read each other's digests from the cache.
 """
 
 import hashlib
@@ -37,15 +39,15 @@ HASH_THREADS = 8  # threads that hash files in parallel
 DIGESTS_FILE_NAME = ".aiprod-digests"
 SHA256 = re.compile(r"[0-9a-f]{64}")
 # `hf download` records each file's digest in a metadata file. That digest is trusted only if the metadata was written
-# at most this long after the file's last change.
+# at most this long after the file's last change. Later metadata proves nothing: a repeated download renews the
+# metadata even if the file has been edited.
 DOWNLOAD_SECONDS = 1.0
 # The resolution of a file system's timestamps. Hashing waits until a file's last change is this old, because a second
 # write within the same tick would not change the timestamps.
 TICK_SECONDS = 0.02
 SLOW_TICK_SECONDS = 2.0  # the same, for file systems that store whole seconds
 
-# True while requests are only planned, not run. Large files are then identified by path and `Stamp`, and are not
-# read.
+# True while requests are only planned, not run. Large files are then not read, but identified by path, size and timestamps.
 _is_planning = ContextVar("is_planning", default=False)
 _progress = Counter[str]()  # its entry "bytes" grows while files are hashed, which shows that a starting server makes progress
 

@@ -19,8 +19,9 @@ DETECTED_BONUS = 6  # for the language that `find_language` detects
 ENGLISH_BONUS = 4  # for English
 FOREIGN_LETTER_SCORE = -2  # for each letter outside the language's alphabet
 # A slot is a kind of attribute that a prompt can name. A lexicon lists phrases for each slot. If a phrase is listed in
-# two slots, the later slot wins. Some phrases contain a colour or a shape that does not describe an object, such as the
-# background "dark blue" and the motion "in a circle". Their slots are parsed so that "blue" and "circle" are not misread.
+# two slots, the later slot wins.
+# Slots such as "background" and "motion" are included to prevent misreadings. Without them, the background "dark blue"
+# would be read as an object's colour, and the motion "in a circle" as an object's shape.
 SLOTS = ("camera", "motion", "relation", "background", "pattern", "colour", "shape")
 
 

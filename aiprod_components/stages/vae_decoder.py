@@ -1,6 +1,6 @@
 """Define the base class of the VAE decoder stage, which turns a video's latents into a video file.
 
-The VAE decodes a few frames at a time (a "chunk"). Each chunk goes on to the file's encoder, such as H.264, so that
+The VAE decodes a few frames at a time (a "piece"). Each piece goes on to the file's encoder, such as H.264, so that
 raw frames never fill the memory.
 """
 
@@ -46,13 +46,13 @@ class VideoDecoder:
     def run(self, call: DecodeVideo | EncodePart, progress: Progress) -> Video | StreamPart:
         """Decode latents, and encode them as a whole file (`DecodeVideo`) or as one part of a stream (`EncodePart`).
 
-        A long video can be cancelled after every chunk.
+        A long video can be cancelled after every piece.
         """
         return finish_in_this_thread(self.compute(call, progress))
 
     def compute(self, call: DecodeVideo | EncodePart, progress: Progress) -> UnfinishedResult[Video | StreamPart]:
         """Return a lazy iterator of decoded frames, and the function that encodes them as a file."""
-        decode = call.chunk if isinstance(call, EncodePart) else call  # an EncodePart wraps the DecodeVideo call for its frames
+        decode = call.chunk if isinstance(call, EncodePart) else call  # `chunk` is the DecodeVideo call for the part's frames
         video = decode.video
         rgb_bytes = 3 * video.num_frames * video.height * video.width
         return UnfinishedResult(self.frames(decode, progress), partial(self._encode, call), rgb_bytes)
@@ -73,7 +73,7 @@ class VideoDecoder:
         return None
 
     def frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
-        """Yield decoded frames. A chunk counts as done when the consumer asks for the next one."""
+        """Yield decoded frames. A piece counts as done when the consumer asks for the next one."""
         if not isinstance(call, DecodeTiny):
             return self.vae_frames(call, progress)
         if self._tiny is None:

@@ -4,8 +4,8 @@ Such a replica is a "group" of ranks. A "sampler" is a process with a denoising 
 assignments of processes to GPUs. There are two kinds of arrangement:
 
 - `group_arrangements`: each sampler has its own groups. Groups use the fastest GPUs, and each group has its own node.
-  The other stages get the remaining GPUs, or share the ranks' GPUs. Under load, each rank works on its own video. So
-  a stage that shares a rank's GPU slows only that one video.
+  The other stages get the remaining GPUs, or share the ranks' GPUs. When many videos wait, a group splits up, and each
+  rank works on its own video. A stage that shares a rank's GPU then slows only that one video.
 - `shared_groups`: a model's "heavy" stages, which denoise or decode, share one group (see `shared_group.py`).
 """
 

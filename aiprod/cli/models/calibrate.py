@@ -24,7 +24,7 @@ from aiprod_components.files.user_files import check_output, write_file
 if TYPE_CHECKING:
     from aiprod_components.families.base import Family
 
-OUTPUT_HELP = "The JSON file. It keeps one table for each number of steps with guidance, and one without."
+OUTPUT_HELP = "The JSON file to write. For each number of steps, it can hold two tables: one with guidance, and one without."
 # The family args (`--arg`) that calibration ignores:
 # - `split` runs a model's two transformers in separate processes, but calibration runs both in this process.
 # - `magnitudes` names the file of MagCache tables, which may not exist yet.
@@ -40,7 +40,7 @@ def calibrate(
     threshold: Annotated[float, typer.Option(min=0, help="The estimated error up to which steps are skipped.")] = 0.06,
     most_in_a_row: Annotated[int, typer.Option(min=1, help="The most steps in a row that are skipped.")] = 2,
     retention: Annotated[
-        float, typer.Option(min=0, max=1, help="The fraction of a transformer's first steps that is never skipped.")
+        float, typer.Option(min=0, max=1, help="The fraction of each transformer's steps, from the start, that is never skipped.")
     ] = 0.2,
     as_json: AsJson = False,
     *,

@@ -32,7 +32,7 @@ CACHE = "cache"  # folder for training data that is computed once and reused
 CACHE_SUBFOLDERS = ("latents", "captions", "sounds")
 TRAJECTORIES = "trajectories"  # folder for the teacher model's sampling trajectories during distillation, beside WEIGHTS
 NEW_MODEL_CARD = "card"  # folder for a new model card, if the user has edited the card in the output folder
-INSTALLED_FILE = "installed.json"  # digests of the files that the run has written into the model's folder
+INSTALLED_FILE = "installed.json"  # digests of the files that the run has written into the user's output folder
 PATH_FILE = ".place"  # holds the run's own path at its last start, so that a copy of the folder can be recognized
 ANEW_FILE = "anew.txt"  # lists the parts that the user last started over, with the option `--anew`
 # The folder of the weights that the run starts from. Despite its name, it holds either the text encoder or a whole model.
@@ -50,7 +50,8 @@ class Result(Strict):
     held_out: dict[str, float]  # the losses on held-out clips
     psnr: float | None = None  # `psnr` and `ssim` are measured only for the VAE
     ssim: float | None = None
-    # Numbers the rounds of all parts in the order in which they ended. Rounds with equal numbers follow the order of PARTS.
+    # The round's place among the rounds of all parts, in the order in which they ended: 0 for the first.
+    # If two stored results have the same `serial`, the order of PARTS decides which round counts as later.
     serial: int = 0
 
 

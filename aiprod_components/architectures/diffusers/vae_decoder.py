@@ -62,8 +62,9 @@ class DiffusersVAEDecoder(MultiRankDecoder):
 
     def __init__(self, family: DiffusersFamily, *, device: torch.device, ranks: Ranks | None = None) -> None:
         """Load the VAE. With `ranks`, other processes decode some of the tiles. Raises ConfigError if this VAE cannot do that."""
-        if ranks is not None and (kind := family.parts["vae"][1]) not in MULTI_RANK_VAES:
-            raise ConfigError(f"ranks cannot share the tiles of {kind}, the VAE of {family.name}; leave placement_group_bundles out")
+        # Each entry of `family.parts` is a pair: the library and the class name of a network.
+        if ranks is not None and (vae_class := family.parts["vae"][1]) not in MULTI_RANK_VAES:
+            raise ConfigError(f"ranks cannot share the tiles of {vae_class}, the VAE of {family.name}; leave placement_group_bundles out")
         super().__init__(family, partial(TiledVAE, family), device=device, ranks=ranks)
         self._tiling = family.options.tiling
         self._rank_count = 1 if ranks is None else ranks.count

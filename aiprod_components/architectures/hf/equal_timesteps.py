@@ -42,7 +42,11 @@ def group_timesteps(transformer: nn.Module, embedder: nn.Module, *, for_last_nor
 
 
 def group_length(timestep: Float[Tensor, "B N"]) -> int:
-    """Return the largest group length for which all tokens of a group share a timestep, in every row. Waits for the device."""
+    """Return the largest length of equally long groups in which all tokens share a timestep, in every batch row.
+
+    For example, the timesteps [0, 0, 7, 7, 7, 7] give 2. Reading the timesteps makes the host wait for the GPU.
+    """
     on_host = timestep.cpu()
+    # The index of each token whose timestep differs from the previous token's. A group must begin at each of these indices.
     changes = (on_host[:, 1:] != on_host[:, :-1]).any(dim=0).nonzero().flatten() + 1
     return math.gcd(timestep.shape[1], *changes.tolist())
