@@ -15,6 +15,7 @@ Words = tuple[str, ...]
 
 WORD = re.compile(r"([._/]*)([^._/]+)")  # matches a word of a name, and captures the separator before it
 # Words that torch.compile, checkpointing, FSDP, DDP and PEFT insert into a module's name. They are ignored.
+# The lookarounds `(?<![^._])` and `(?![^._])` require a dot, an underscore or the name's edge on each side of the word.
 WRAPPER = re.compile(r"(?<![^._])(orig_mod|(checkpoint|fsdp)_wrapped_module|module|base_layer)(?![^._])")
 # A name that begins like this has underscores in place of all dots, so nothing marks where its prefix ends.
 FLATTENED_PREFIXES = ("lora_", "lycoris_")

@@ -32,7 +32,8 @@ def measure_rate(times: list[float], *, stated: float, tick: float) -> Fraction 
     # The frames are evenly spaced if every gap is a whole number of periods, up to the rounding of timestamps.
     is_even = all(abs(gap - count * span / periods) <= rounding for gap, count in zip(gaps, periods_per_gap, strict=True))
     # A candidate rate predicts a span of `periods / rate` seconds, and fits if that is off by at most `max_error`.
-    # All candidates that are off by at most `ignored_error` fit equally well.
+    # All candidates that are off by at most `ignored_error` fit equally well. That is the rounding for evenly spaced
+    # frames, and half a period for other frames.
     ignored_error = rounding if is_even else span / periods / 2
     max_error = ignored_error if is_even else max(ignored_error, MAX_CLOCK_DRIFT * span)
 
@@ -40,8 +41,9 @@ def measure_rate(times: list[float], *, stated: float, tick: float) -> Fraction 
         return max(abs(periods / rate - span), ignored_error)
 
     nearest = round(2 * periods / span) / 2  # rounded to halves, because 12.5 and 7.5 are usual rates too
+    # The rates in `NTSC` have a slightly slower variant, such as 29.97 for 30.
     usual = [nearest, nearest / 1.001] if nearest in NTSC else [nearest]
-    usual.sort(key=lambda rate: abs(rate - stated) > 1e-3)  # the header decides between those that fit equally
+    usual.sort(key=lambda rate: abs(rate - stated) > 1e-3)  # put the header's rate first, so that it wins a tie
     candidates = [*usual, stated] if is_even else usual
     fitting = [rate for rate in candidates if rate and span_error(rate) <= max_error]
     return exact_rate(min(fitting, key=span_error, default=periods / span))

@@ -38,6 +38,7 @@ class TinyDecoderRunner:
 
     def __init__(self, family: Family, *, device: torch.device) -> None:
         """Load the family's tiny decoder. Raises CheckpointError."""
+        # A family without a `tiny_decoder_format` refuses a config that asks for a tiny decoder.
         assert family.tiny_decoder_format is not None, "other families refuse the arg"
         network = read_tiny_decoder(family.fetch_tiny_decoder(), family.tiny_decoder_format)
         self._dtype = torch.float32 if device.type == "cpu" else torch.float16

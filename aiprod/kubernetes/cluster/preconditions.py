@@ -1,5 +1,6 @@
-"""Check that the cluster has what the manifests need and only an administrator can provide, such as storage classes.
+"""Check that a Kubernetes cluster meets the preconditions of AIPROD's manifests.
 
+Preconditions are things that only an administrator can provide, such as storage classes.
 A check is skipped if the user may not list the objects that it reads.
 """
 

@@ -32,7 +32,7 @@ def make_model_card(run: ModelRun, quality: Quality, videos: Sequence[str]) -> s
     # The text encoder learns an embedding for each of a fixed list of filming terms, such as "dolly zoom".
     # Count the terms that occur in the captions.
     terms = count_terms(caption for span in spans for caption in span.captions)
-    # A text encoder from a local folder is not named, since that would reveal a path.
+    # A text encoder from the Hub is shown by its name, without "@REVISION". A local folder is not shown, to hide its path.
     encoder = as_code(recipe.text_encoder.partition("@")[0]) if is_named(recipe.text_encoder) else "one from a folder"
     # `recipe.weights` is set if the training started from an earlier model.
     beginning = "" if recipe.weights is None else ", beginning with an earlier model"

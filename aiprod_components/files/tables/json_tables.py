@@ -14,9 +14,10 @@ from aiprod_components.files.tables.records import Columns, Record, Table, find_
 
 # What may separate values: spaces, commas, comments, Markdown fences.
 BETWEEN_VALUES = re.compile(r"([\s,]+|(#|//|```).*)*+")
-# The start of an object or a list; a CSV line such as `[intro] a cat` does not match.
+# Matches the start of an object or a list. A list's "[" must be followed by an object, a list, a string, a digit,
+# a comment or "]". So a CSV line such as `[intro] a cat` does not match.
 JSON_START = re.compile(r"""{|\[\s*([][{"\d]|//|#)""")
-# Matches a first line that has more text after its "{". A pretty-printed object has that brace alone on its line.
+# Tells JSON lines from one pretty-printed object: in JSON lines, more text follows the first "{" on the same line.
 JSON_LINES_START = re.compile(r"{.*\S")
 
 KeyedRows = list[tuple[str, Any]]  # (key, row) pairs, as from {"intro": ROW}; the rows of a JSON list have the key ""

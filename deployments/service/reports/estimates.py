@@ -1,8 +1,8 @@
 """Estimate a plan's time and price from the measured steps of recently completed jobs.
 
 A step's size is measured in work units (`jobs/work.py`). Its time is not proportional to its size, because the time
-of attention grows faster. So the time is scaled from the measured steps of the nearest size. One mean of seconds per
-unit for each stage is good enough for autoscaling, but would be too inexact here.
+of attention grows faster. So the estimate takes the measured steps of the nearest size, and scales their time only by
+the remaining difference in size. Autoscaling uses a stage's mean seconds per unit, which would be too inexact here.
 """
 
 import math

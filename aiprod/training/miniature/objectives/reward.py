@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 FIRST_SEED, FIRST_VALIDATION_SEED = 1_000_000, 2_000_000
 DRAFTS_PER_PROMPT = 4  # drafts per validation prompt
 # The judge scores each defect of a frame from 0 to 1. The network predicts log((score + MIN_DEFECT) / USUAL_DEFECT).
+# MIN_DEFECT keeps the logarithm finite for a score of 0. USUAL_DEFECT brings the usual targets close to 0.
 MIN_DEFECT, USUAL_DEFECT = 0.02, 0.1
 COVER_WEIGHT = 30.0  # loss weight of predicting which pixels the object covers
 
@@ -62,6 +63,7 @@ class RewardObjective(Objective[RewardRecipe, RewardHead]):
 
         super().__init__(recipe, workspace_in(output))
         self.model = RewardHead(recipe.model)
+        # Open two sets of drafts. Training has one draft for each prompt, and validation has several.
         self.drafts, self.validation = (
             open_drafts(Path(recipe.cache), DraftSet(seed, per_prompt, recipe.draft_steps), count=per_prompt * prompts, weights=output)
             for seed, per_prompt, prompts in (

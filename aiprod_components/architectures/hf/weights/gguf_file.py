@@ -17,15 +17,15 @@ from aiprod_components.files.unfinished_downloads import check_download
 from aiprod_components.models.tensor_file import Entry, Gaps, read_tensor
 
 MAGIC = b"GGUF"  # the first bytes of every GGUF file
-# How much of a file is copied as its header. A header can be large if it holds a tokenizer, but that of a
-# diffusion transformer holds none.
+# How much of a file is copied as its header: 16 MiB. A header that holds a tokenizer can be large, but a diffusion
+# transformer has no tokenizer.
 HEADER_BYTES = 1 << 24
 
 
 def read_gguf(file: Path) -> dict[str, Tensor]:
     """Return a file's tensors in the form that diffusers expects. Raises CheckpointError."""
     check_download(file)
-    with FileSnapshot([file]).reading():
+    with FileSnapshot([file]).reading():  # raises an error if the file changes while it is read
         try:
             entries = _list_entries(file)
             _check_gaps(file, entries)
