@@ -15,8 +15,8 @@ class Chaining:
       previous chunk is decoded and its last frames are encoded again.
     - `decoded_bytes`: how many bytes of such decoded chunks are kept for the final video. Chunks beyond this limit are
       decoded a second time.
-    - `has_equal_chunks`: whether to make the chunks equally long, instead of filling all but the last. That is faster,
-      because attention is quadratic in a chunk's length.
+    - `has_equal_chunks`: whether to make the chunks equally long, instead of filling all but the last. Equal chunks are
+      faster, because attention is quadratic in a chunk's length.
     """
 
     window: int
@@ -30,7 +30,7 @@ class Chaining:
         max_frames = int(self.seconds * frame_rate + 1e-6)  # 1e-6 keeps a rounding error from costing a frame
         # Every chunk must add a latent frame to its overlap, even if a low frame rate makes it last over `seconds`.
         min_frames = grid.frames_in(self.overlap + 1)
-        # Round `max_frames` down to whole latent frames.
+        # Round `max_frames` down to whole latent frames. The first latent frame covers 1 frame, and each further one `grid.time`.
         latent_frames = (max_frames - 1) // grid.time + 1
         return max(min(self.window, grid.frames_in(latent_frames)), min_frames)
 

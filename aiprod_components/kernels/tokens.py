@@ -51,6 +51,7 @@ class Angles(NamedTuple):
 
 
 def _norm_trial(kind: Any, noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
+    """Return tokens and a `Norm` of this kind. The tokens' mean is 1, because at a mean of 0 LayerNorm equals RMSNorm."""
     # The sizes are: a batch of 2, 2 groups, and one slice each for shift and scale.
     shift, scale = noise(2, 2, 2, WIDTH).unbind(dim=2)
     return noise(2, tokens, WIDTH) + 1, Norm(kind, 1e-6, noise(WIDTH), shift, scale)

@@ -32,12 +32,13 @@ if TYPE_CHECKING:
     import torch
 
 LONGEST_HEADER = 100_000_000  # max header size in bytes, as in safetensors
-# A tensor of at least this size is read into anonymous memory from `mmap`, which returns to the system once it is freed.
+# A tensor of at least this size is read into memory that `mmap` allocates, without mapping any file. Unlike the heap, such
+# memory returns to the system once it is freed.
 MIN_MAPPED_BYTES = 1 << 20
 # To find a gap, this many bytes at each end of a tensor are tested for zeros. Trained weights never have so many by chance.
 PROBE_BYTES = 64
-# A matrix may pad its rows with zeros, which are no gap. To recognize padding, this many bytes at the end of a row are
-# tested. They hold at least the row's last value.
+# A matrix may pad its rows with zeros, which are no gap. Zeros count as padding if the row before them ends in this many
+# zero bytes too. These bytes hold at least one value of any dtype.
 ROW_END_BYTES = 8
 
 

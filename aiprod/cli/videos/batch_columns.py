@@ -24,7 +24,8 @@ from deployments.service.parsing.uploads import MEDIA_NAMES, URL
 # The names of the prompt column, in order of preference.
 PROMPT_COLUMNS = ("prompt", "prompts", "positive_prompt", "prompt_en", "caption", "text")
 # If a table has none of those, its prompts may be in a single column named like video_prompt, Scene prompt or promptText.
-# The pattern excludes names of negative, unconditional and enhanced prompts, and "My prompts", which is a table's title.
+# - The lookahead excludes the names of negative (also n_prompt), enhanced and unconditional prompts.
+# - After a space only the singular matches, because a text such as "My prompts" is a table's title.
 PROMPT_LIKE_COLUMN = re.compile(
     r"(?!n[ _-]|enhance|.*(neg|uncond))(?:[\w.-]*(prompt|caption)s?|[\w.-]+ (prompt|caption))(?:[ _-]?(text|en))?",
     re.IGNORECASE,

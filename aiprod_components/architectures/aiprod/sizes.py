@@ -67,6 +67,7 @@ def make(name: str, weights: str | None, options: BackboneOptions) -> Family:
         check_layout(name, weights)  # refuses a diffusers model that is given one of AIPROD v2's built-in names
     is_miniature = _is_miniature(name, weights)
     # The miniature's kernels are too small to gain from bfloat16.
+    # The option `reference` asks for a baseline for comparisons, without the optimizations that change rounding.
     if options.precision == AUTO and (is_miniature or options.reference):
         options = options.changed(precision="float32")
     build = _miniature if is_miniature else _full_size

@@ -60,6 +60,7 @@ class LibraryLoraReader:
         # A role is a kind of tensor, such as a down factor or an alpha. diffusers' conversion drops some roles, such
         # as DoRA's magnitudes. Report the tensors of those roles as skipped.
         used_roles = {*SCALAR_ROLES, *(role for layer in layout.layers.values() for role in layer.keys)}
+        # `KEY` finds the suffix of any tensor's key, such as `lora_A`. `ROLES` maps that suffix to its role.
         matches = {key: KEY.fullmatch(key) for key in dummies}
         dropped = [key for key, match in matches.items() if match and ROLES[match["role"]] not in used_roles]
         return replace(layout, skipped=(*layout.skipped, *dropped))

@@ -22,8 +22,8 @@ WORD = re.compile(rf"[^\W\d_]{{{STEM_LETTERS},}}")  # a word of at least `STEM_L
 SPACED_SCRIPTS = ("LATIN", "CYRILLIC", "GREEK")
 SENTENCE = re.compile(r".+?(?:[.!?।؟][\"”]?(?:\s+|$)|[。！？]\s*|$)")  # one sentence with its final punctuation, in any script
 LABEL = re.compile(r"^(?:\d+[.)]\s|[-•#]+\s|(?:\w+ ){0,2}prompt\W*:)[\s*_\"“]*", re.IGNORECASE)  # a bullet, number or "Prompt:"
-# Matches English remarks that a language model addresses to its reader ("Sure", "I hope"), or copies from the
-# instruction.
+# When an answer lacks the required form and is repaired, the sentences that match this pattern are dropped. They are English
+# remarks to the reader ("Sure", "I hope"), copies from the instruction ("<style>", "Style"), or headings that end in a colon.
 REMARK = re.compile(r"\b(?:I|[Aa]s an AI|Hope|[Pp]rompts?|[Ss]orry|Sure|[Ll]et me)\b|<\w+>|^Style\b|[:：]$")
 MIN_OVERLAP = 0.5  # an answer with a smaller fraction of the prompt's words is off topic
 # The instruction asks for only this fraction of the byte limit, since a language model cannot count its letters.

@@ -36,7 +36,8 @@ def guide_by_flow(steps: PlanBuilder, flow: str, chunk: Chunk, size: VideoShape,
     """Add the step that draws the flow as a colour video and encodes it. Return the resulting latents as a guide.
 
     A long video is generated in chunks, and the step draws only the frames of `chunk`. `size` is the size of the drawing.
-    `control` names the kind of control image that the LoRA expects. At `strength` 1, the guide has no noise.
+    The denoiser follows the guide with the help of a LoRA. `control` names the kind of control image that this LoRA expects.
+    At `strength` 1, the guide has no noise.
     """
     scale = size.height / chunk.video.height  # converts the flow's vectors from the video's pixels to the drawing's
     call = EncodeFlow(flow, chunk.start, scale, size, control)

@@ -65,12 +65,12 @@ class _MemoryShortage:
 class SubgroupTasks:
     """Runs steps on subgroups of the replica's `count` ranks. Use it in the compute thread.
 
-    `wake` is called when a step ends. `min_ranks` is the size of the smallest subgroup.
+    `wake` is called when a step ends.
     """
 
     def __init__(self, gpu: GPU, order: TaskOrder, *, count: int, wake: Callable[[], None]) -> None:
         self.count = count
-        self.min_ranks = count
+        self.min_ranks = count  # the size of the smallest subgroup; the replica sets it from the option `min_ranks`
         self._gpu = gpu
         self._order = order
         self._wake = wake

@@ -3,8 +3,8 @@
 A "control" is what the model takes from the reference, such as its depth, its poses or its optical flow. The control
 `detail` gives a blurred copy, to which the model adds detail. References are rendered, so the ground truth is exact.
 
-Each prompt contradicts the motion in the reference video, so the model can get the object's path right only from the
-reference.
+If an object moves along a path in the reference video, the prompt states a different motion. So the model can get that
+path right only from the reference.
 """
 
 import math
@@ -45,8 +45,8 @@ from aiprod_components.tensors import Frames
 from aiprod_components.values import Footage, InputImage
 
 OPPOSITE = {"moves left": "moves right", "moves right": "moves left", "moves up": "moves down", "moves down": "moves up"}
-# For each true motion, the motion that the prompt states instead. An orbiting object is prompted as "stays still", so
-# that it does not spin either. A motion that is not listed is stated as it is.
+# For each true motion, the motion that the prompt states instead. An orbit has no opposite, so its prompt is
+# "stays still", which also keeps the object from spinning. A motion that is not listed, such as "spins", is stated as it is.
 PROMPTED_MOTIONS = OPPOSITE | {"orbits": "stays still"}
 STRAIGHT_MOTION_MIX = SceneMix(motions=tuple(OPPOSITE))  # scenes whose object moves in a straight line
 # The rows of the results of `measure_controls`. Each row's title maps to a control, and to the scenes to measure it on.
