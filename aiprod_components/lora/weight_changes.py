@@ -27,7 +27,11 @@ MoveTensor = Callable[[Tensor], Tensor]  # moves a tensor to the device and dtyp
 
 @dataclass(frozen=True)
 class LowRank:
-    """The classic LoRA, up @ down (Hu et al. 2021). For a convolution, `down` has the kernel's shape and `up` is 1x1x1."""
+    """The classic LoRA, up @ down (Hu et al. 2021).
+
+    For a linear layer, `down` is r x i, and `up` is o x r. For a convolution, `down` also has the kernel's dimensions,
+    and `up` has a 1 for each of them. In the annotations, `*rest` is i with these dimensions, and `*ones` is the 1s.
+    """
 
     down: Float[Tensor, "r *rest"]
     up: Float[Tensor, "o r *ones"]
@@ -57,7 +61,7 @@ class LowRank:
 
 @dataclass(frozen=True)
 class Kronecker:
-    """The Kronecker product of two matrices (LoKr, Yeh et al. 2023)."""
+    """The Kronecker product of two matrices (LoKr, Yeh et al. 2023). The product has o = a * c rows and i = b * d columns."""
 
     first: Float[Tensor, "a b"]
     second: Float[Tensor, "c d"]

@@ -47,7 +47,7 @@ class BlockRunner:
     Call `choose_rows`, compute the remaining blocks for the rows that it returns, and call `finish`.
 
     - `computed`: the residuals of each row's last full pass, or None. `finish` updates them for the rows that did not skip.
-      The batch dimension is divided equally among the rows.
+      A row may take several entries of the tensors' batch dimension, but all rows take equally many.
     - `threshold`: the value of the option `cache`. A row skips if the relative change of its first block's residual is
       below this value. With 0, nothing is compared, and each row that has residuals skips, as MagCache needs.
     - `remembers`: whether a later step needs this pass's residuals.

@@ -27,7 +27,10 @@ class HelperModel:
     folder: Path
 
     def equals(self, other: object, *, is_exact: bool) -> bool:
-        """Return whether both name the same folder. `is_exact` is ignored; callers pass it to every `Source` (below)."""
+        """Return whether both name the same folder.
+
+        `is_exact` is ignored. It is there to match `StageNetwork.equals`, where it asks to compare files byte for byte.
+        """
         return isinstance(other, HelperModel) and self.folder.resolve() == other.folder.resolve()
 
     def resident_bytes(self) -> float:

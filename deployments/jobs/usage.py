@@ -33,7 +33,10 @@ DECIMALS = 6  # amounts are rounded to this many decimals
 
 
 class UsageRow(TypedDict):
-    """Holds what a group of jobs has used. Of the first six fields, only those in `group_by` are present."""
+    """Holds what a group of jobs has used.
+
+    `tenant`, `key`, `user`, `model` and `day` are present only if they are in `group_by`. `key_name` comes with `key`.
+    """
 
     tenant: NotRequired[str]
     key: NotRequired[Annotated[str | None, Field(description="The id of the API key.")]]

@@ -14,7 +14,8 @@ from deployments.telemetry import span_names
 from deployments.telemetry.spans import Span, TraceContext
 from deployments.telemetry.traces import is_recorded, record
 
-# A range of sampler steps that has finished: its first step, its last step, the total number of steps, and the time of its end.
+# A step of a plan may run many sampler steps. This type describes a finished range of them:
+# (first sampler step, last sampler step, the sampler's total number of steps, the time at which the range ended).
 SamplerStepRange = tuple[int, int, int, float]
 
 

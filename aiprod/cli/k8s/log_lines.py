@@ -19,7 +19,8 @@ JOB_ID = re.compile(r"video_\w+")  # a job's id
 # The start of a log record of Serve: level, date, time and component.
 # A replica's component joins the names of its application and its deployment, as in "miniature_denoiser".
 SERVE_RECORD_START = re.compile(r"[A-Z]+ \d{4}-\d\d-\d\d \S+ (?P<component>\S+) ")
-# The start of a log record of Serve, or of Ray's Python or C++ code. Other lines, such as a traceback's, continue the previous record.
+# The start of any log record. Other lines, such as a traceback's, continue the previous record. The alternatives match:
+# Serve's `INFO 2026-11-30`, a date from Ray's Python or C++ code, a JSON record, and Ray's markers such as `:job_id:`.
 RECORD_START = re.compile(r'[A-Z]+ \d{4}-\d\d-\d\d |\[?\d{4}-\d\d-\d\d |\{"|:[a-z_]+:')
 
 RecordFilter = Callable[[str], bool]  # receives a log record's first line, and returns whether to show the record

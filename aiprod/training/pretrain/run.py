@@ -76,10 +76,11 @@ def _record_start(run: ModelRun, watcher: Watcher) -> None:
     progress = run.progress
     # If no part has begun, drop the initial weights and the cache. An earlier start may have made them with other settings.
     if not any(map(progress.has_begun, PARTS)):
-        (run.folder / INITIAL_WEIGHTS / RESULT).unlink(missing_ok=True)
+        (run.folder / INITIAL_WEIGHTS / RESULT).unlink(missing_ok=True)  # the file RESULT marks these weights as complete
         for folder in (*(run.folder / CACHE / name for name in CACHE_SUBFOLDERS), progress.weights_of(INITIAL_WEIGHTS)):
             shutil.rmtree(folder, ignore_errors=True)
     weights_before = files_in(progress.latest_weights())
+    # `run.outdated` lists the parts that must start over. `run.named` lists the parts that the user chose with --part.
     if run.outdated:
         moved_to = progress.set_aside(run.outdated, named=run.named)
         watcher.say(f"set aside in {moved_to}, to begin anew: {', '.join(run.outdated)}")

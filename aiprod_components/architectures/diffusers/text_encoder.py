@@ -38,6 +38,7 @@ class DiffusersPromptEncoder:
         """Encode the prompt, and the negative prompt if there is one. A call without guidance has none."""
         prompt = cast(str, call.prompt)
         negative = call.negative_prompt
+        # `encoded` has one entry for each time that the pipeline calls its `encode_prompt`. Some pipelines call it twice.
         if self._encodes_separately and negative is not None:
             encoded = [(self._encode_alone(prompt), self._negative(negative))]
         else:

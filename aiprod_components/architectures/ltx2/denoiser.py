@@ -41,8 +41,8 @@ from aiprod_components.stages.tiny_decoder import load_tiny_decoder
 from aiprod_components.tensors import AudioLatents, Latents, TensorTree
 
 # Previews use a linear map from latents to RGB, which is fitted on a few noise images (see `hf/preview.py`).
-# PREVIEW_SIDE is the side of those images in pixels. At this size, the images give three times as many latents as a
-# latent has channels, so the fit has three times as many samples as unknowns.
+# PREVIEW_SIDE is the side of those images in pixels. At this size, an image has 8 x 8 latents. The fit uses 6 images,
+# so it has 384 samples: three for each of the 128 channels, whose weights are the unknowns.
 PREVIEW_SIDE = 256
 
 

@@ -39,7 +39,7 @@ class SharedBlocks:
 
     def resuming(self, requests: Sequence[int], blocks: Iterator[Block]) -> Iterator[Block]:
         """Skip the shared blocks for a batch of perturbed passes, which all start at one block."""
-        if not all(request in self._saved for request in requests):
+        if not all(request in self._saved for request in requests):  # without saved tokens to start from, run all blocks
             yield from blocks
             return
         by_request = [self._saved[request] for request in requests]

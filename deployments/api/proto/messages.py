@@ -53,14 +53,16 @@ def read_body(request: Message) -> Body:
     """
     if request.ByteSize() > MAX_BYTES:
         raise InvalidRequestError(f"the request must be at most {MAX_BYTES} bytes; send large files by UploadMedia")
-    # `has_presence` is false for repeated fields and maps, so `files` is left out here too.
+    # Begin with the protobuf fields other than `settings` and `files`. `has_presence` excludes `files`, since it is false
+    # for maps and repeated fields.
     field_names = [field.name for field in request.DESCRIPTOR.fields if field.has_presence and field.name != "settings"]
     fields = {name: getattr(request, name) for name in field_names if request.HasField(name)}
     if "video_id" in fields:  # HTTP nests this id
         fields["video"] = {"id": fields.pop("video_id")}
     struct = getattr(request, "settings", Struct())
     _check_size(struct)
-    settings: dict[str, Any] = whole_numbers(_record(struct))  # a Struct stores all numbers as floats: turn 7.0 back into 7
+    as_dict = _record(struct)
+    settings: dict[str, Any] = whole_numbers(as_dict)  # a Struct stores all numbers as floats: turn 7.0 back into 7
     files: dict[str, bytes] = dict(getattr(request, "files", {}))
     if len(files) > MAX_VALUES:
         raise InvalidRequestError(f"the request has more than {MAX_VALUES} files; leave out what is not needed", field="files")

@@ -25,7 +25,7 @@ SETTINGS = {
     "enable_bitmapscan": "off",
     "enable_seqscan": "off",
     "enable_sort": "off",
-    "jit": "off",
+    "jit": "off",  # the three settings above can inflate a query's estimated cost, which would trigger JIT compilation
 }
 # The client's TCP timeouts, in seconds unless noted. By default a call waits two hours for a server that has vanished, which
 # would delay a failover as long. These timeouts also limit how long calls stay stuck after a network outage has ended.

@@ -32,9 +32,9 @@ async def download_media(body: Body, outgoing: Outgoing, charge: ChargeBytes) ->
         raise InvalidRequestError(f"the body names {len(urls)} addresses, and at most {MAX_DOWNLOADS} are fetched; send files")
     if not urls:
         return body
-    # The URLs of videos and audio, by a name such as "sound". All other URLs are those of images.
+    # Separate videos and audio from images. For the body {"sound": {"audio_url": URL}}, `file_urls` is {"sound": URL}.
     file_urls = {name: url for name, url in large_media(body.fields).items() if isinstance(url, str) and url in urls}
-    # `rpartition` turns a field such as "sound.audio_url" into the name "sound".
+    # All other URLs are those of images. `rpartition` cuts a field such as "sound.audio_url" to "sound", a key of `file_urls`.
     image_urls = {url for field, url in web_urls(body.fields) if field.rpartition(".")[0] not in file_urls}
     slots = asyncio.Semaphore(MAX_CONCURRENT_DOWNLOADS)
 
@@ -51,7 +51,7 @@ async def download_media(body: Body, outgoing: Outgoing, charge: ChargeBytes) ->
             task.cancel()
     body = with_large_files(body, {name: contents[url] for name, url in file_urls.items()})
     data_urls = {url: f"data:application/octet-stream;base64,{base64.b64encode(contents[url]).decode()}" for url in image_urls}
-    media = {name: body.fields[name] for name in (*URL_KEYS, *LIST_URL_KEYS) if name in body.fields}
+    media = {name: body.fields[name] for name in (*URL_KEYS, *LIST_URL_KEYS) if name in body.fields}  # the fields that hold media
     return replace(body, fields=body.fields | _replace_urls(media, data_urls))
 
 
