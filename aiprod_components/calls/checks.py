@@ -36,6 +36,6 @@ class CheckRequest(Check):
 
 @dataclass(frozen=True)
 class CheckFrames(Check):
-    """Check frames of a generated video or image. The call returns `file` unchanged."""
+    """Check frames of a generated video or image. The verdict goes into the receipt, and the result is `file`, unchanged."""
 
     file: Input[Any]  # the result of the step that made the video or image

@@ -23,7 +23,7 @@ if TYPE_CHECKING:  # so that planning does not load torch
     from aiprod_components import tensors
 
 # The max number of pixels, summed over the frames, in one plan step. A longer video is split into several steps.
-# A flow takes 4 bytes per pixel, so a step's forward flow takes at most 128 MB.
+# A flow takes 4 bytes per pixel, so a step's flow takes at most 128 MB. With `mark_hidden`, the backward flow and occlusions add to that.
 PIXELS_AT_ONCE = 2**25
 
 

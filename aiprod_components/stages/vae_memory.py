@@ -14,7 +14,7 @@ from aiprod_components.stage_table import SAMPLING_STAGES
 from aiprod_components.stages import stages_of, stages_on_ranks
 
 DRY_RUN_MEMORY = 80e9  # bytes of GPU memory that a rehearsal on the meta device assumes, unless a GPU is named
-# The budget on a CPU, as a fraction of RAM. The rest is for weights, other processes and the convolutions' copies.
+# The budget on a CPU, as a fraction of RAM. The rest is for weights, other processes, and the temporary copies that convolutions make.
 RAM_FRACTION = 0.25
 
 

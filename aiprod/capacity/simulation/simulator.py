@@ -57,6 +57,7 @@ class Simulation:
             _replicas_class_of(queue)(queue, clock, self._answer, seed=model.seed * len(clocks) + number, gpus=gpus)
             for number, (queue, clock) in enumerate(zip(model.queues, clocks, strict=True))
         ]
+        # For each traffic class, `model.jobs` has the visits of its jobs, and `model.family` has the index of its model family.
         # `_dependants[kind][visit]` lists the visits that need this visit's result, in a job of the traffic class `kind`.
         self._dependants = [[_dependants_of(source, visits) for source in range(len(visits))] for visits in model.jobs]
         self._slots = dict.fromkeys(model.family, model.slots)  # free slots, by family

@@ -23,8 +23,8 @@ MAX_TIMES = 12  # the most timestamps of skipped scenes that one warning lists
 def split(
     film: Annotated[Path, typer.Argument(help="A video of any length, or a folder of them.", show_default=False)],
     output: Annotated[Path, typer.Option("--output", "-o", help="The folder for the clips.")] = Path("clips"),
-    longest: Annotated[float, typer.Option(min=0.5, help="Seconds of a clip at most; longer scenes are divided.")] = 5.0,
-    side: Annotated[int, typer.Option(min=16, help="Pixels of the shorter side at most.")] = 720,
+    longest: Annotated[float, typer.Option(min=0.5, help="A clip's maximum length in seconds; longer scenes are divided.")] = 5.0,
+    side: Annotated[int, typer.Option(min=16, help="The maximum size of a clip's shorter side, in pixels.")] = 720,
     workers: Workers = None,
     as_json: AsJson = False,
 ) -> None:

@@ -81,9 +81,9 @@ VideoIds = Annotated[list[str], typer.Argument(metavar="ID...", help=f"The id of
 NewPrompt = Annotated[str, typer.Argument(metavar="PROMPT", help="What the new video shows.", show_default=False)]
 NewFile = Annotated[
     Path | None,
-    typer.Option("--output", "-o", help="Wait for the new video, and download it to this file. Ctrl-C stops the waiting alone."),
+    typer.Option("--output", "-o", help="Wait for the new video, and download it to this file. Ctrl-C stops waiting, but not the job."),
 ]
-EndUser = Annotated[str | None, typer.Option(help="Your end user. A video that is made from another has that one's by default.")]
+EndUser = Annotated[str | None, typer.Option(help="Your end user. Default for a video made from another: the original's end user.")]
 Metadata = Annotated[
     list[str] | None,
     typer.Option(metavar="KEY=VALUE", help="A text of your own, such as order=1234. Can be repeated; inherited as --user is."),

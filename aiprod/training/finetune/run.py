@@ -74,9 +74,9 @@ def train_run(run: Run, *, watcher: Watcher) -> Path:
     """Train from the last checkpoint to the last step, and return the LoRA's file, or the folder of fully fine-tuned weights.
 
     `watcher` shows the messages and the progress. A model with two denoisers gets two LoRAs, and the second one's file is returned.
-    In a distributed run, all ranks call this function, and rank 0 writes the files.
+    This function starts no workers. If the process is one rank of a distributed run, all ranks call it, and rank 0 writes the files.
     """
-    as_training(run).train_alone(watcher)  # "alone": in this process, without starting Ray workers
+    as_training(run).train_alone(watcher)  # "alone" means without Ray workers
     return result_path(run)
 
 

@@ -22,7 +22,7 @@ class Part:
     title: str  # shown in messages and reports
     network: str  # file name of the trained network, without its ending
     needs: tuple[str, ...]  # the parts that must be finished first, since this part reads their weights
-    # The default batch size and learning rate. Both are meant for the full-size model (the size `specified`).
+    # The default batch size and learning rate. Both are meant for the full-size model, which `sizes.py` calls "specified".
     batch: int
     learning_rate: float
     # The parts that this part must stay compatible with. If one of them is trained further, this part is briefly

@@ -71,7 +71,7 @@ class FlowStage(PreparesSampling):
     ) -> Latents | AudioLatents:
         # A PreparedSampling is a call together with the initial noise that was drawn for it in advance.
         bare_call = PreparedSampling.of(call).call
-        if isinstance(bare_call, ChooseDraft):
+        if isinstance(bare_call, ChooseDraft):  # this call picks the best of several drafts, by the denoiser's error on each
             return choose_draft(self, bare_call, progress)
         return run_steps(self, call, progress)
 

@@ -27,14 +27,14 @@ def as_draft(plan: Plan, family: Family) -> Plan:
 
     A long video is generated in chunks, and its draft covers only the first chunk.
     """
-    step = sampled_step(plan)
-    call = cast(Denoise | Sample, step.call)
-    fraction = MAX_COST_WITH_UPLOADS if uses_uploads(plan)[step.name] else MAX_COST
+    plan_step = sampled_step(plan)  # the step that the draft cuts short; `steps` below counts its sampler steps
+    call = cast(Denoise | Sample, plan_step.call)
+    fraction = MAX_COST_WITH_UPLOADS if uses_uploads(plan)[plan_step.name] else MAX_COST
     min_steps = math.ceil(MIN_STEP_FRACTION * call.steps)
     max_cost = fraction * cost_of(plan)
 
     def draft_of(steps: int) -> Plan:
-        return with_tiny_decoder(_cut(plan, step, steps=steps), family)
+        return with_tiny_decoder(_cut(plan, plan_step, steps=steps), family)
 
     # Try fewer and fewer sampler steps, and take the first draft that is cheap enough.
     candidates = map(draft_of, range(call.steps, min_steps, -1))

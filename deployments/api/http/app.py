@@ -65,7 +65,7 @@ def make_app(service: VideoService, reader: RequestReader, cluster: ClusterStatu
     access = Access(service, cluster.allowed_origins)  # authorizes each request
     server = ServerRoutes(service, cluster)
     routers = (
-        VideoRoutes(service, cancelled_as=cluster.cancelled_as),
+        VideoRoutes(service, cancelled_as=cluster.cancelled_as),  # `cancelled_as` is the status shown for a cancelled job
         ContentRoutes(service),
         OpenRouterRoutes(service),
         ImageRoutes(service),
