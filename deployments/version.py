@@ -16,7 +16,8 @@ from pathlib import Path
 
 RELEASE = "0.5.0"  # `python release.py` copies this number into the files that cannot import this module
 ROOT = Path(__file__).parents[1]
-STAMP = ".commit"  # a file into which `git archive` writes the commit's time and hash; wheels do not have it
+# A file that every source tree has, and no wheel. `git archive` writes the commit's time and hash into it.
+STAMP = ".commit"
 
 
 def find_version() -> str:

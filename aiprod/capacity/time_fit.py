@@ -10,7 +10,7 @@ from aiprod.capacity.timing.times import StageTime
 
 SAME_WORK_RATIO = 1.1  # calls whose amounts of work are within this ratio are averaged into one point
 MIN_RANGE_RATIO = 1.5  # `fit_line` fits an intercept only if the largest amount of work is over this many times the smallest
-EPSILON = 1e-6  # durations and amounts are raised to at least this, so that logarithms and divisions work
+EPSILON = 1e-6  # replaces a smaller value wherever a logarithm or a division needs a positive number
 ROUNDS = 5  # rounds of reweighted least squares; after these the fit no longer changes
 
 
@@ -33,19 +33,19 @@ def fit_line(samples: Sequence[Sample]) -> tuple[float, float]:
             return 0.0, float(seconds.mean() / amounts.mean())
         return float(seconds.mean()), 0.0
     fitted = np.full(len(samples), seconds.mean())
-    base = slope = 0.0
+    intercept = slope = 0.0
     for _ in range(ROUNDS):
-        # Solve base + slope * amount = seconds. To make the errors relative, divide each equation by the last round's fit.
+        # Solve intercept + slope * amount = seconds. To make the errors relative, divide each equation by the last round's fit.
         # Dividing by the measured seconds instead would give short durations more weight, and pull the line down.
         coefficients = np.stack([1 / fitted, amounts / fitted], axis=1)
-        base, slope = np.linalg.lstsq(coefficients, seconds / fitted)[0]
-        fitted = np.maximum(base + slope * amounts, EPSILON)
+        intercept, slope = np.linalg.lstsq(coefficients, seconds / fitted)[0]
+        fitted = np.maximum(intercept + slope * amounts, EPSILON)
     # A negative intercept or slope is not plausible. Fall back to a line through the origin, or to a constant.
-    if base < 0:
+    if intercept < 0:
         return 0.0, float(seconds.sum() / amounts.sum())
     if slope < 0:
         return float(seconds.mean()), 0.0
-    return float(base), float(slope)
+    return float(intercept), float(slope)
 
 
 def stage_time(samples: Sequence[Sample]) -> StageTime:

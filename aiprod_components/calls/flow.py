@@ -47,4 +47,5 @@ class DrawFlow(Call[Video]):
 
     def work(self, grid: LatentGrid) -> Work:
         network_calls = 1  # drawing runs no network, but is priced as one pass
+        # The last argument estimates the bytes of the result, which is an mp4.
         return Work(network_calls, grid.tokens_of(self.video), self.video.pixels // PIXELS_PER_MP4_BYTE)

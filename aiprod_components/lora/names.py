@@ -38,11 +38,12 @@ FEW_STEP_METHODS = re.compile(
     r"distil(?!ler)|lightning|lightx2v|seko|turbo|causvid|accvid|fusionx|self.?forcing|fast.?(wan|video|h3)|schnell"
     r"|(?<![a-z])(hyper|flash|acc|lcm|pcm|tcd|tdm|rcm|dmd)(?![a-z])"
 )
-# Numbers that describe training, not sampling steps.
+# Matches numbers that describe training, such as "epoch_8", "rank16" or "_step_500". They are removed before `STEPS` is searched.
 TRAINING_NUMBERS = re.compile(r"(epoch|rank|dim)[ _-]?\d+|[ _-]steps?[ _-]\d+")
-DISTILLED_STEPS = 4  # the steps of lightx2v's `cfg_step_distill` LoRAs
+DISTILLED_STEPS = 4  # the step count of a name in which `STEPS` matches `cfg_step_distill`
 # The kinds of LoRA that are for stage 1 only, with the pattern of their names. Stage 2 needs no distilled LoRA, because
 # it is distilled already. It needs no in-context LoRA, because it sees no reference video.
+# The first pattern matches "distil", except in "undistilled", "dedistilled", "non-distilled" and "distiller".
 STAGE_1_KINDS = {"distilled": re.compile(r"(?<!un)(?<!de)(?<!non.)distil(?!ler)"), "in-context": re.compile(r"(?<![a-z])ic[ _-]?lora")}
 
 

@@ -40,6 +40,7 @@ class RewardHead(nn.Module):
         self.config = config
         fine, middle, coarse = config.widths
         # The input has the 4 channels that `prepare` returns. Each level halves the height and the width.
+        # `_level` takes the number of input channels, and then the output channels of each convolution.
         self.levels = nn.ModuleList([_level(4, fine), _level(fine, middle, middle), _level(middle, coarse, coarse, coarse)])
         self.cover = nn.Conv2d(middle, 1, 1)
         self.attention = nn.Conv2d(coarse, 1, 1)

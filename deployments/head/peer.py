@@ -25,7 +25,8 @@ POLL_SECONDS = 2.0  # interval between lookups of a deployment that does not exi
 def connect_handle(handle: DeploymentHandle) -> DeploymentHandle:
     """Return a connected handle, by creating its router now.
 
-    This blocks until the head answers. Otherwise the handle's first call would block the event loop.
+    This function blocks until the head answers. Without it, the handle's first call would wait for the head, and block
+    the event loop.
     """
     # Serve's usage statistics note the first time that a response is passed to another call. Writing that note
     # queries the head, so write it now. "1" is the value that marks a feature as used.

@@ -12,11 +12,11 @@ from aiprod_components.errors import InvalidRequestError
 MAX_JOBS = 1000  # to learn how long the stages take, these commands read at most this many jobs from a running server
 REQUEST_HELP = "A field of the typical request that the layout is sized for, such as size=1280x704. Can be repeated."
 TypicalRequestFields = Annotated[list[str] | None, typer.Option("--request", metavar="FIELD=VALUE", help=REQUEST_HELP)]
-LATENCY_HELP = "A latency to keep, such as p95=60s. Several GPUs then work on one video where that helps."
+LATENCY_HELP = "A latency goal to meet, such as p95=60s. Several GPUs then work on one video where that helps."
 LatencyGoal = Annotated[str | None, typer.Option("--slo", help=LATENCY_HELP)]
 AsPools = Annotated[
     bool,
-    typer.Option("--pools", help="Give each stage a deployment, also where shared processes would win."),
+    typer.Option("--pools", help="Give each stage its own deployment, even if sharing one process would be better."),
 ]
 
 

@@ -33,11 +33,11 @@ RENAMED = {
     "reference_sounds": "reference_sound",
     "tracks": "track",
     "loras": "lora",
-    "more": "set",
+    "more": "set",  # `more` holds any other fields of the API
 }
 FLAGS = {name: f"--{RENAMED.get(name, name).replace('_', '-')}" for name in SETTINGS}  # each setting's option, such as --frames
 # The server's error messages name API fields, such as `num_frames`. The command line shows these options in their place.
-# Field names that are also ordinary words, such as `size`, are not replaced.
+# A name without an underscore, such as `size`, may be an ordinary word in a message. So only two such names are replaced.
 FLAGS_IN_MESSAGES = {name: flag for name, flag in FLAGS.items() if "_" in name or name in ("keyframes", "tracks")} | {
     "input_reference": "--image"
 }

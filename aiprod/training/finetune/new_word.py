@@ -23,7 +23,7 @@ def word_direction(with_word: Iterable[PromptEmbeds], known: Iterable[PromptEmbe
     """Return the direction along which the tokens of `with_word` are largest, relative to the tokens of the `known` prompts.
 
     `with_word` are the prompts that contain the trigger word, and `known` are prompts without it.
-    The direction is the top generalized eigenvector of the two sets' second-moment matrices.
+    The direction is the top generalized eigenvector of the two sets' second-moment matrices. E is the embedding size.
     """
     word_tokens = _tokens(with_word)
     known_tokens = _tokens(known)

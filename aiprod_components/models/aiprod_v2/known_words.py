@@ -51,7 +51,7 @@ class KnownWords(nn.Module):
 
     def __init__(self, count: int, width: int, hidden: int) -> None:
         super().__init__()
-        self.register_buffer("hashes", torch.zeros(count, dtype=torch.int64))  # ascending
+        self.register_buffer("hashes", torch.zeros(count, dtype=torch.int64))  # `learn` fills it: sorted hashes, then NO_WORD
         self.embeds = nn.Embedding(count + 1, width, padding_idx=0)  # row 0 is for unknown words
         self.project = nn.Linear(width, hidden, bias=False)
         nn.init.zeros_(self.embeds.weight)

@@ -34,7 +34,7 @@ class LinearCode(nn.Module):
         self.register_buffer("synthesis", torch.zeros(NEIGHBOURHOOD_SIZE * channels, values_per_block))
 
     def blocks_of(self, frames: Float[Tensor, "B 3 T H W"], *, is_first: bool = True) -> Float[Tensor, "B t h w N"]:
-        """Cut frames into flattened blocks.
+        """Cut frames into a grid of t x h x w blocks, each flattened to N values.
 
         `is_first` says that `frames` are the start of the video. A video's first frame has blocks of its own, so it
         is repeated to fill `time` frames.

@@ -22,7 +22,7 @@ def max_frames_from_clip(footage: Footage, *, frame_rate: float, grid: LatentGri
     The video may be one frame longer than the clip, or as long as the clip's length rounded up to the latent grid.
     The clip's last frame is repeated to fill the difference.
     """
-    clip_frames_plus_one = probe_footage(footage).frames_at(frame_rate)  # `frames_at` allows for one missing frame
+    clip_frames_plus_one = probe_footage(footage).frames_at(frame_rate)  # `frames_at` adds one to the clip's frames at this rate
     return max(clip_frames_plus_one, covering_length(clip_frames_plus_one - 1, grid))
 
 

@@ -49,7 +49,7 @@ class TaskOrder:
             preparing=tuple(self._preparing),
             jobs=self._estimate_jobs(tasks) if self._gpu.is_shared else {},
         )
-        chosen, self._history = choose(tasks, self._history, device, now=time.monotonic())
+        chosen, self._history = choose(tasks, self._history, device, now=time.monotonic())  # the policy's function, not this method
         return chosen
 
     def assign(self, tasks: Sequence[Task], *, count: int) -> list[tuple[Task, range]]:
