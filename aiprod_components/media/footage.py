@@ -19,8 +19,8 @@ from aiprod_components.values import Footage, FootageShape, VideoShape, exact_ra
 
 DEFAULT_FIELD = "reference_video"  # the request field that errors name when the caller gives none
 UNREADABLE_HINT = "make it smaller or shorter, or save it again as mp4"  # the hint in errors about a file that cannot be read
-# The time limits in `READ_LIMITS` cover this many pixels, with several times the time that decoding needs.
-# A larger video gets a multiple of those limits: 12e9 pixels get three times as long.
+# The sandbox's time limits (`READ_LIMITS`) are meant for this many pixels, and leave a wide margin for decoding them.
+# For a larger video, the limits are multiplied by a whole number: 12e9 pixels get three times as long.
 PIXELS_PER_TIME_LIMIT = 5e9
 
 

@@ -18,13 +18,16 @@ FRAME_BYTES = 12  # bytes per pixel of the buffer that tiles are blended into
 class Footprint:
     """Describes how a VAE's peak memory grows with the size of a tile, as a number of activation values.
 
+    With the fields below, a tile of 3 latent frames and 256 x 256 pixels needs 256 * 256 * (first + 2 * later) values.
+    Some VAEs also have an attention mask, which grows with the square of the number of latents.
+
     The numbers were counted on the meta device, for the VAE with the layer widths that it was published with.
     """
 
     first: int  # values per pixel of a frame, for the first latent frame
     later: int = 0  # additional values per pixel, for each further latent frame
     at_once: int | None = None  # max latent frames that the VAE processes together; None if it processes all together
-    pairs: int = 0  # values for each pair of latents, for a VAE whose attention mask can be larger than its activations
+    pairs: int = 0  # values of the attention mask for each pair of latents; 0 if the mask is never the peak
 
     def numbers(self, tile: Size, *, space: int) -> int:
         """Return the peak number of values for a tile. One latent covers `space` x `space` pixels."""

@@ -1,7 +1,7 @@
-"""Resolve the names in a filter (tenant, key, user, model, error) to their full forms, and report those that are unknown.
+"""Resolve the names in a filter (tenant, key, user, model, error) to their full forms, and refuse unknown names.
 
-Lists, cancellations and reports silently select nothing for an unknown name. So a client whose user types the names,
-such as the command line, checks them here first to catch typos.
+Such filters select the jobs to list, to cancel or to count in statistics. A filter with an unknown name silently selects
+nothing. So a client whose user types the names, such as the command line, checks them here first to catch typos.
 """
 
 from collections.abc import Collection, Iterable, Iterator

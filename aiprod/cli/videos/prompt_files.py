@@ -28,10 +28,10 @@ TABLE_SUFFIXES = (".csv", ".tsv", ".json", ".jsonl", ".ndjson")  # the extension
 JSON_START = re.compile(r'\s*[\[{][\s{]*"')  # the start of a JSON array or object
 JSON_PROMPT = re.compile(r'(^|[{,])\s*"(\w*prompts?|caption)"\s*:', re.IGNORECASE)  # a line of JSON with a prompt
 ALIGNMENT = re.compile(r" {3,}")  # spaces that separate aligned columns
-COLUMN_NAME = re.compile(r"(\S{1,40}( \S{1,40}){0,3})?")  # a cell that is short enough to be a column's name
+COLUMN_NAME = re.compile(r"(\S{1,40}( \S{1,40}){0,3})?")  # a cell that may name a column: up to 4 words of up to 40 characters
 ROW_COLUMNS = {"custom_id", "seed", "index", "idx"}  # these words are unlikely in a prompt, so they mark a line as a table's header
-# A table's header may follow up to this many title lines. Further down, a header must also match MENTIONS_PROMPT.
-# Otherwise a prompt such as "hand,seed,soil" would be taken for a header.
+# A table may have title lines above its header. A line with more than TITLE_LINES lines above it counts as a header only
+# if it also matches MENTIONS_PROMPT. Otherwise a prompt such as "hand,seed,soil" would be taken for a header.
 TITLE_LINES = 5
 MENTIONS_PROMPT = re.compile(r"prompt|caption", re.IGNORECASE)
 # Document formats that are refused, because each of their lines would be taken for a prompt.

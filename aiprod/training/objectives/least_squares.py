@@ -6,15 +6,15 @@ import torch
 from jaxtyping import Float
 from torch import Tensor
 
-# Small batches are joined until they have this many rows. Each batch adds a D x D product to a running sum, and with
-# fewer rows that addition would cost more than computing the product.
+# Small batches are joined until they have this many rows. Each batch X adds the product X^T X to a running sum. With
+# fewer rows, that addition would cost more than computing the product.
 MIN_JOINED_ROWS = 4096
 
 Rows = Float[Tensor, "N D"]  # N samples of D features
 
 
 def principal_components(batches: Iterable[Rows], *, count: int) -> tuple[Float[Tensor, " D"], Float[Tensor, "D K"], Float[Tensor, " K"]]:
-    """Return the mean of all rows, the `count` directions in which the rows vary most, and the standard deviation along each."""
+    """Return the rows' mean, the K = `count` directions in which the rows vary most, and the standard deviation along each."""
     num_rows = 0
     sums = torch.zeros(())  # the sum of the rows; this scalar zero takes its shape from the first addition
     gram = torch.zeros(())  # X^T X, where X holds all rows
@@ -32,7 +32,7 @@ def principal_components(batches: Iterable[Rows], *, count: int) -> tuple[Float[
 def fit_linear_map(batches: Iterable[tuple[Rows, Rows]], *, ridge: float) -> Float[Tensor, "I O"]:
     """Fit a linear map by ridge regression. Each batch is a pair (inputs, targets), and inputs @ result approximates targets.
 
-    The penalty `ridge` is relative to the mean square of the inputs.
+    An input has I features, and a target has O. The penalty `ridge` is relative to the mean square of the inputs.
     """
     gram, cross_products = torch.zeros(()), torch.zeros(())  # X^T X and X^T Y, for all inputs X and targets Y
     for inputs, targets in _join_batches(batches):

@@ -29,7 +29,7 @@ from aiprod_components.start_cache import start_cache
 # The number of noise images, and their side in pixels.
 NOISE_IMAGES = 8
 NOISE_IMAGE_SIDE = 128
-HELD_OUT_IMAGES = 2  # images held out to validate the fit
+HELD_OUT_IMAGES = 2  # this many of the noise images are left out of the fit, to validate it
 MIN_EXPLAINED_VARIANCE = 0.5  # the fit must explain this fraction of the colour variance in the held-out images
 MAX_FRAMES = 9  # frames in one preview
 MAX_MAP_BYTES = 1 << 15  # size limit of a map, stored as JSON

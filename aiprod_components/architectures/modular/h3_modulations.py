@@ -43,6 +43,7 @@ class PrecomputedProjection(nn.Module):
     def compute(self, embeddings: Sequence[Float[Tensor, "T E"]]) -> list[Modulation]:
         """Return the modulation for each step's timestep embedding, in RAM.
 
+        A step's embedding has a row of width E for each of the T timesteps that the step's tokens have.
         Steps are computed one by one, because a single matmul for all would round differently from diffusers.
         """
         (projection,) = self._projection

@@ -54,7 +54,7 @@ class LoopState:
 
     These fields change:
 
-    - `point`: how far the loop has got.
+    - `point`: the loop's current position.
     - `predicted_clean`: the clean latents that the last step predicted.
     - `computed`: what the transformer's blocks added to the tokens in the last pass that was not skipped. Step skipping
       reuses it. It is kept only if the option `cache` is on, or if the next pass is skipped.

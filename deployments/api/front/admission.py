@@ -1,7 +1,7 @@
 """Limit how many requests a proxy passes to the ingresses at once, share this capacity among tenants, and shed overload.
 
 A request needs a slot to pass. Without a free slot, it waits in its tenant's queue, called the backlog.
-A backlog is one of two kinds:
+A backlog that does not clear quickly is one of two kinds:
 
 - A burst grows for a few seconds and then stops growing, and all of its requests may wait. Clients that wait for each
   response before they send their next request cause only bursts.
@@ -29,9 +29,9 @@ SLOT_SECONDS = 1.0
 MIN_BLOCKING_SLOT_SECONDS = 0.03
 MAX_BLOCKING_SLOT_SECONDS = 0.25
 SMOOTHING = 0.1  # weight of the latest response in the moving average of response times
-SHORT_WAIT_SECONDS = 0.5  # a backlog becomes a burst once its oldest request has waited this long
+SHORT_WAIT_SECONDS = 0.5  # a backlog counts as a burst once its oldest request has waited this long
 BURST_SECONDS = 5.0  # a burst may grow to any size for this long
-# A backlog becomes a flood when it has passed both of these limits.
+# After BURST_SECONDS, a burst becomes a flood when it has passed both of these limits.
 FLOOD_GROWTH_FACTOR = 1.25  # its size, as a multiple of the burst's peak size
 FLOOD_WAIT_SECONDS = 6.0  # how long its oldest request has waited
 # A flood's backlog is cut to the number of requests that it can clear in this time, at its recent rate.

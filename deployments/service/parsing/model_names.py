@@ -34,8 +34,8 @@ class ModelNames:
                 named += [(hub_name, name), (short_name(hub_name) or name, name)]
         # CATALOGUE lists the published models by their short names, such as "wan2.2-5b".
         named += [(CATALOGUE[name].repository, name) for name in served_names if name in CATALOGUE]
-        self._spellings = list(dict.fromkeys(spelling for spelling, _ in named))
-        self._models = _first_of_each([*named, (DEFAULT, default)])
+        self._spellings = list(dict.fromkeys(spelling for spelling, _ in named))  # the clients' names in `named`, each once
+        self._models = _first_of_each([*named, (DEFAULT, default)])  # a client's name in lower case -> the served name
         # Clients that are written for other servers name a local model by its path. So its folder's name is accepted too.
         self._folders = _first_of_each(
             (family.weights.name, name) for name, family in families.items() if family.weights is not None and family.hub_name is None
