@@ -32,7 +32,8 @@ def draw_flow(
     speed = torch.hypot(right, down) * frame_rate / (height or flow.shape[3])
     brightness = (speed / FULL_SPEED).clamp(max=1).sqrt()
     direction = torch.atan2(down, right) * 3 / math.pi  # in sixths of a turn
-    # HSV to RGB at full saturation: each channel is a trapezoid over the circle of hues.
+    # HSV to RGB at full saturation. A channel is 1 within one sixth of a turn from its peak, and 0 from two sixths on.
+    # In between, the channel falls linearly.
     colours = [((direction + hue) % 6 - 3).abs().sub(1).clamp(0, 1) * brightness for hue in HUES]
     images = torch.stack(colours, dim=-1)
     if hidden is not None:

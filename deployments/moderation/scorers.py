@@ -60,7 +60,7 @@ class Scorer(Protocol):
         ...
 
     async def score(self, item: Item) -> Scores:
-        """Return the item's scores, and whether it is refused. Raises ModeratorError if there are no trustworthy scores."""
+        """Return the item's scores, and whether it is flagged. Raises ModeratorError if there are no trustworthy scores."""
         ...
 
 

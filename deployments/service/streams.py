@@ -1,8 +1,7 @@
 """Stream a video while it is generated: read its finished parts from the artifact store, and wait for the next ones.
 
-A stream is the concatenation of a job's parts, which are pieces of a fragmented mp4. The job writes its parts to the
-store, and a client's request reads them from there. So no replica waits for a slow client, and no part is read before
-the client asks for it.
+A stream is a fragmented mp4. The job writes the stream to the store as consecutive files, called parts, and a client's
+request reads the parts from there. So no replica waits for a slow client, and no part is read before the client asks for it.
 """
 
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
@@ -22,7 +21,7 @@ HEADER_BYTES = 2048  # max size of a fragmented mp4's header, which is read to f
 
 @dataclass(frozen=True)
 class Piece:
-    """Holds some bytes of a stream, and their offset in the stream.
+    """Holds the bytes that are sent at one time, and their offset in the stream. A part may be sent as several pieces.
 
     For a large piece, `data` may be empty. `file` then says where in the artifact store the bytes are.
     """

@@ -18,10 +18,10 @@ ROUTINE_WARNINGS = (
     *("Unhealthy", "FailedScheduling", "BackOff", "FailedPreStopHook"),
     *("FailedToUpdateServeApplications", "FailedToGetServeApplicationStatus", "FailedToUpdateHeadPodServeLabel"),
 )
-# Parts of messages for the user. The first two follow a cluster's name. The supervisor is our process that upgrades and
-# replaces clusters.
+# Parts of messages for the user. Each continues a sentence about a Ray cluster.
 DRAINED_MESSAGE = "; it claims no more jobs, so videos wait for stages that have not loaded"
 LOST_MESSAGE = "has lost Ray's state, as after the loss of Redis' data or of its head's node, and its API is down"
+# The supervisor is our process that upgrades and replaces clusters.
 REPLACE_BY_HAND = "the supervisor replaces it at most three times a day; beyond that, delete the RayService and apply again"
 NO_COMPANIONS = Companions()
 

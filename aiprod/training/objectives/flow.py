@@ -56,7 +56,7 @@ from aiprod_components.models.checkpoint import load_model, save_model
 MAX_GIVEN_LATENT_FRAMES = 4  # max number of latent frames that are given at the start of a clip
 MAX_KEYFRAMES = 3  # max number of keyframes per clip
 UNIFORM_WEIGHTING = Stress()  # a `Stress` says what the loss emphasizes, such as motion; this default emphasizes nothing
-# The noise levels at which the validation loss is computed. For a refiner, they are multiplied by `Drafts.highest`.
+# The noise levels at which the validation loss is computed. For a refiner, they are fractions of its highest first sigma.
 HELD_OUT_LEVELS = (0.6, 0.85)
 
 PerClip = Float[Tensor, "B 1 1 1 1"]  # one value per clip

@@ -28,6 +28,7 @@ class PaddedConvolution(nn.Module):
         self._reflects = conv.padding_mode == "reflect"
 
     def forward(self, x: Float[Tensor, "B C T H W"], causal: bool = True) -> Float[Tensor, "B D t h w"]:
+        """Pad and convolve `x`. The result has D channels, and its size t x h x w depends on the stride."""
         conv = self.conv
         # The frames of padding in time: all before the video if the convolution is causal, else half on each side.
         reach = conv.kernel_size[0] - 1
@@ -48,6 +49,7 @@ def _pad(x: Float[Tensor, "B C T H W"], *, before: int, after: int, border: int)
     inside[:, :, before : before + frames] = x
     inside[:, :, before + frames :] = x[:, :, -1:]
     if border:
+        # Reflect around the frame's outermost rows and columns, which are at the indices 1 and -2 of `padded`.
         for dim in (-2, -1):
             padded.select(dim, 0).copy_(padded.select(dim, 2))
             padded.select(dim, -1).copy_(padded.select(dim, -3))
