@@ -56,10 +56,11 @@ CHANNEL_OPTIONS = {
 def ask_for(prompt: str, settings: VideoSettings = VideoSettings()) -> pb.CreateVideoRequest:
     """Build the request message for `GrpcClient.create`, `generate` and `plan`."""
     # The HTTP API takes files as data URLs in the JSON body. Here they are attached as raw bytes, in `request.files`.
-    # FILES has the settings that are one file, and FILE_LISTS has the settings that are a list of files.
+    # FILES maps each setting that is one file to its request field and the key of its URL, such as "image_url".
     attachments = {name: getattr(settings, setting) for setting, (name, _) in FILES.items()}
+    # FILE_LISTS maps each setting that is a list of files to the key of their URLs.
     # Lists of videos and of audio files are attached too. Only lists of images stay in the body.
-    attached_lists = [name for name, key in FILE_LISTS.items() if key != "image_url" and getattr(settings, name)]
+    attached_lists = [name for name, url_key in FILE_LISTS.items() if url_key != "image_url" and getattr(settings, name)]
     cleared_settings = dict.fromkeys([*FILES, *attached_lists])
     body = replace(settings, **cleared_settings).body(prompt)
     for name in attached_lists:

@@ -28,7 +28,10 @@ def dequantize_nvfp4(
     *,
     dtype: torch.dtype,
 ) -> Float[Tensor, "M K"]:
-    """Dequantize a weight to `dtype`. `codes` packs two 4-bit values per byte; `block_scale` holds FP8 values as raw bytes."""
+    """Dequantize a weight of `M` rows and `K` columns to `dtype`.
+
+    `codes` packs two 4-bit values per byte. `block_scale` holds FP8 values as raw bytes.
+    """
     # The lookup table turns each byte into its two numbers. It is cached, except while `torch.compile` traces.
     get_table = _pairs if torch.compiler.is_compiling() else _cached_pairs
     blocks = F.embedding(codes.int(), get_table(dtype, codes.device)).view(len(codes), -1, BLOCK)

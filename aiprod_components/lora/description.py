@@ -28,23 +28,26 @@ from aiprod_components.lora.names import find_halves, stage_1_kind, steps_in_nam
 from aiprod_components.media.controls import CONTROL_NAMES
 
 DISTILLED = "distilled"  # name of the LoRA for few-step sampling
-REFERENCE_FACTOR = "reference_downscale_factor"  # the name of the header field `downscale` in LTX-2's in-context LoRAs
+# An in-context LoRA follows a reference video. In LTX-2's in-context LoRAs, this header field says how many times smaller
+# the reference is than stage 1's video. Our own name for the field is `downscale`.
+REFERENCE_FACTOR = "reference_downscale_factor"
 COMPONENTS = ("denoiser", "refiner")  # the stages whose networks take LoRAs
 
 # The header fields that the sidecar may override:
 # - component: the stage that the LoRA is for, or "both".
 # - refines: whether stage 2 applies the LoRA too.
-# - control, downscale: see `LoraFile`.
+# - control: what the LoRA follows in a reference video, such as its edges.
+# - downscale: how many times smaller the reference is than stage 1's video.
 # - camera: the camera move that the LoRA makes.
-# - transformer: one of NOISE_RANGES.
+# - transformer: "high", "low" or "both", for a model with one transformer for high noise and one for low noise.
 SIDECAR_FIELDS = ("component", "refines", "control", "downscale", "camera", "transformer")
 BOTH = "both"
-NOISE_RANGES = ("high", "low", BOTH)  # which transformer a LoRA is for, in models with one for high noise and one for low noise
+NOISE_RANGES = ("high", "low", BOTH)  # the accepted values of `transformer`
 BOOLEAN_WORDS = {"yes": True, "true": True, "no": False, "false": False}  # the accepted values of `refines`
 DIGEST_DIGITS = 12  # hex digits of a LoRA's digest
 
 SAMPLERS = tuple(dict.fromkeys((*NATIVE_SAMPLERS, *EVALUATIONS_PER_STEP)))  # the samplers that a sidecar may name, without duplicates
-MOTION_TRACK = "motion-track"  # in the file name of LTX-2's in-context LoRA that follows point tracks
+MOTION_TRACK = "motion-track"  # an in-context LoRA of LTX-2 with this text in its file name follows point tracks
 LIST_SEPARATOR = "+"  # separates several controls, or several required LoRAs, in one field
 
 

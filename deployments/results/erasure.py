@@ -25,8 +25,8 @@ JOBS_AT_ONCE = 20  # jobs erased together; few, since a long video has hundreds 
 SWEPT_AT_ONCE = 60  # expired jobs that `sweep` claims at a time; other dispatchers skip the claimed jobs
 FOLDERS_AT_ONCE = 10_000  # video folders that one cleanup scans
 # A file without a database row may be left from a crash, or its row may still be coming. So the cleanup deletes such
-# a file only if it dates from before the previous cleanup, or from this long ago. By then any valid file has its row,
-# and no stage still writes for a deleted job.
+# a file only if the file is older than the previous cleanup, or older than this many seconds. By then any valid file has
+# its row, and no stage still writes for a deleted job.
 LEFTOVER_SECONDS = 3600.0
 
 

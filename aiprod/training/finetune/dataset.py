@@ -58,7 +58,9 @@ def check_dataset(recipe: TuningRecipe, family: Family, watcher: Watcher, *, fol
     rows = read_rows(Path(recipe.data), encoding=recipe.encoding)  # a row has one clip's file and caption
     rows = [with_prompts(row, family, trigger=recipe.trigger, default_caption=recipe.caption) for row in rows]
     recorded = read_recorded_clips(folder)  # the clips of the run's previous start; empty for a new run
-    rows = allow_recorded_files(rows, recorded)  # keep using these files whole, even if a row selects a part of one
+    # A row that selects a time range or a crop of its file is normally left out, because training does not cut files.
+    # But if this run has already trained on the whole file, the run keeps using that file.
+    rows = allow_recorded_files(rows, recorded)
     # `directory` is where the run was begun. Only recipes of early releases lack it. Those releases read captions by
     # other rules, so such a run continues with the captions that it has recorded.
     if is_resumed and recipe.directory is None:

@@ -21,10 +21,11 @@ from aiprod_components.families.base import Family
 from aiprod_components.files.digests import digest_of_file
 from aiprod_components.hub.repositories import is_named
 
-STEP_INPUTS_KEY = "seen"  # under this key, a checkpoint stores the result of `describe_step_inputs` for its last step
-# Settings that may change on resuming, but do affect what is learnt.
+STEP_INPUTS_KEY = "seen"  # under this key, a checkpoint stores the settings of its last step (see `describe_step_inputs`)
+# CHANGEABLE_FIELDS has all settings that may change on resuming. Of those, the following affect what is learnt.
 SCHEDULE_FIELDS = {"batch", "accumulation", "learning_rate", "warmup", "gradient_clip"}
-# Settings that `describe_step_inputs` leaves out, such as the device and paths, because they do not describe what is learnt.
+# The settings that are ignored when a resumed run is compared with its checkpoint, because they do not describe what is
+# learnt: the other changeable settings (such as the device), paths and names.
 UNCOMPARED_FIELDS = {*(CHANGEABLE_FIELDS - SCHEDULE_FIELDS), *PATH_FIELDS, "name", "model", "directory"}
 BASE_WEIGHTS_KEY = "the model's weights"  # the key of the weights' digest in `describe_step_inputs`; messages show this text too
 

@@ -1,6 +1,6 @@
 """Decode latents to frames with the VAE of AIPROD v2, a few frames at a time.
 
-A long video is generated in several overlapping pieces, which are called "clips" here.
+A long video is generated as several overlapping "clips". A "piece" is the few frames that the VAE decodes at a time.
 """
 
 from collections.abc import Iterator, Sequence

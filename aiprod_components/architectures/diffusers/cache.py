@@ -2,7 +2,7 @@
 
 A `TransformerLayout` (see `builds.py`) names a transformer's lists of blocks. Besides the main blocks, some models have:
 
-- early blocks, which run before the image tokens and the prompt tokens are joined;
+- early blocks (in image models such as FLUX.2), which run before the image tokens and the prompt tokens are joined;
 - text blocks, which process only the prompt;
 - control blocks (in Wan VACE), whose outputs, called hints, are added to the tokens after certain main blocks.
 
@@ -41,7 +41,7 @@ def running_blocks(runner: BlockRunner, transformer: Any, layout: TransformerLay
         return [getattr(transformer, name) for name in names if name]
 
     early = _EarlyTokens(text_first=layout.text_first)
-    # The tokens that a block returns, in order. `layout.stream` is the index of the video tokens.
+    # The tokens that a block returns, in order. `layout.stream` is the index of the video tokens (or image tokens).
     if not layout.has_text:
         returns = [VIDEO_ARGUMENT]
     elif layout.stream == 0:

@@ -33,7 +33,8 @@ class VAEKind:
 
 
 # In `Footprint(first, later)`, the numbers are the decoder's activation values per pixel: for the first latent frame,
-# and for each further latent frame.
+# and for each further latent frame. `at_once` is the max number of latent frames that the VAE processes together.
+# `pairs` is the size of the VAE's attention mask, in values for each pair of latents.
 IMAGE_VAE = VAEKind(Footprint(770), small=1024, overlap=256)  # the VAEs of image models
 # The known VAEs, by class name and spatial compression ratio.
 VAES = {

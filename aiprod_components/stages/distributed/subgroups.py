@@ -27,7 +27,8 @@ class Subgroup:
     device: torch.device
     smaller: "Subgroup | None"
     is_connected: bool = False  # whether NCCL has allocated the group's buffers, which it does when the ranks first communicate
-    # Before an all-to-all, the ranks check that none of them has failed. This tracks the all-to-alls that may skip the check.
+    # An all-to-all hangs if a rank has failed, so the ranks first check each other. One check can cover a whole forward pass,
+    # if every rank promises to take part in all of its all-to-alls. This field tracks the promised all-to-alls.
     exchanges: PromisedExchanges = field(default_factory=PromisedExchanges)
 
     def descend(self) -> Iterator["Subgroup"]:

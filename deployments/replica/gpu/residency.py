@@ -30,7 +30,8 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-# If it is unknown how much GPU memory some work needs, this fraction of the GPU's memory is freed, up to MIN_BUDGET_BYTES.
+# If it is unknown how much GPU memory some work needs, this fraction of the GPU's memory is freed.
+# On a large GPU, the amount is capped at the smallest memory budget that is useful to a VAE (MIN_BUDGET_BYTES).
 UNKNOWN_NEED_FRACTION = 0.1
 OFFLOAD_RAM_FRACTION = 0.8  # fraction of the process's RAM for offloaded weights; LoRAs, uploads and frames need the rest
 
