@@ -114,7 +114,7 @@ def _children(node: yaml.Node, part: str) -> Iterator[tuple[int, yaml.Node]]:
 
 def read_yaml(path: str | Path, *, refuse: ErrorType = InvalidRequestError) -> YamlFile:
     """Return the content of a YAML file, which has one document."""
-    text = NO_BREAK_SPACES.sub(lambda found: " " * len(found[0]), _read_nonempty(path, refuse))
+    text = NO_BREAK_SPACES.sub(lambda found: re.sub("[^-]", " ", found[0]), _read_nonempty(path, refuse))
     try:
         try:
             content, node = _parse(text, YamlLoader)

@@ -87,6 +87,11 @@ def test_what_can_mean_one_thing_only_is_understood(tmp_path: Path, as_it_is: st
     assert read_model(tmp_path / "written.yaml", Traffic) == read_model(tmp_path / "plain.yaml", Traffic)
 
 
+def test_a_list_stays_a_list_with_no_break_spaces_after_its_dashes(tmp_path: Path) -> None:
+    (tmp_path / "pasted.yaml").write_text("names:\n\u00a0 -\u00a0one\n  -\u202ftwo\n", encoding="utf-8")
+    assert read_yaml(tmp_path / "pasted.yaml").content == {"names": ["one", "two"]}
+
+
 @pytest.mark.parametrize(
     ("as_it_is", "as_written", "message"),
     [
