@@ -67,6 +67,8 @@ nav:
           - training/hardware.md
           - training/long-runs.md
           - The folder of a trained model: training/model-folder.md
+      - Extend it:
+          - extending/plugins.md
   - Operating:
       - Run a server:
           - operating/operations.md

@@ -145,6 +145,18 @@ class EngineError(InvalidRequestError):
     code = "engine_failed"
 
 
+class PluginError(InvalidRequestError):
+    """A plugin's code has raised an error, or returned something else than it declares. The message names the plugin."""
+
+    code = "plugin_failed"
+
+
+class PluginMissingError(InvalidRequestError):
+    """A stored request needs a plugin that its model is not served with now. Jobs and batches wait for it."""
+
+    code = "plugin_missing"
+
+
 class DeviceMemoryError(InvalidRequestError):
     """A stage has run out of its device's memory; the message says what would need less."""
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass, fields, is_dataclass, replace
 from functools import cache, cached_property
 from typing import Any, ClassVar, Generic, TypeVar
 
-from aiprod_components.values import LatentGrid, Upload
+from aiprod_components.values import Footage, FootageShape, LatentGrid, Upload, Video, VideoShape
 
 T = TypeVar("T")
 
@@ -23,6 +23,11 @@ class Ref(Generic[T]):
     """A reference to the result of an earlier step."""
 
     step: str
+
+
+@dataclass(frozen=True)
+class AsFootage(Ref[Any]):
+    """A reference to a video that an earlier step encodes. The call gets it as if it had been uploaded."""
 
 
 Input = Ref[T] | T  # an input of a call: a value, or a reference to the step that will compute it
@@ -92,16 +97,25 @@ class Step:
 
 @dataclass(frozen=True)
 class Plan:
-    """A list of steps in dependency order. The last one without `is_aside` produces the video."""
+    """A list of steps in dependency order. The last one without `is_aside` produces the video.
+
+    `shape` is that video's shape, if a plugin decides it. Otherwise the request knows it.
+    """
 
     family: str
     pipeline: str
     grid: LatentGrid
     steps: tuple[Step, ...]
+    shape: VideoShape | None = None
 
     @property
     def output(self) -> str:
         return next(step.name for step in reversed(self.steps) if not step.is_aside)
+
+    @property
+    def other_families(self) -> list[str]:
+        """The families besides its own that run some of its steps."""
+        return list(dict.fromkeys(step.other.name for step in self.steps if step.other is not None))
 
     def work_of(self, step: Step) -> Work:
         """Estimate the cost of a step."""
@@ -143,14 +157,32 @@ def begin_with(plan: Plan, first: Plan, *, name: str, instead_of: Upload) -> Pla
 
     `first` may be another family's plan. The names of its other steps begin with `name` too.
     """
-    family = None if first.family == plan.family else OtherFamily(first.family, first.grid)
+
+    def family_of(step: Step) -> OtherFamily | None:
+        family = step.other or OtherFamily(first.family, first.grid)
+        return None if family.name == plan.family else family
+
+    def renamed(ref: Ref[Any]) -> Ref[Any]:
+        return replace(ref, step=names[ref.step])
+
     names = {step.name: name if step.name == first.output else f"{name}_{step.name}" for step in first.steps}
-    begun = [Step(names[step.name], _map_parts(step.call, Ref, lambda ref: Ref(names[ref.step])), family) for step in first.steps]
+    begun = [Step(names[step.name], _map_parts(step.call, Ref, renamed), family_of(step)) for step in first.steps]
 
     def resolve(upload: Upload) -> object:
-        return Ref[Any](name) if upload == instead_of else upload
+        if upload != instead_of:
+            return upload
+        return AsFootage(name) if isinstance(upload, Footage) else Ref[Any](name)
 
     return replace(plan, steps=(*begun, *(replace(step, call=_map_parts(step.call, Upload, resolve)) for step in plan.steps)))
+
+
+def steps_needed(plan: Plan) -> Plan:
+    """Return the plan without the steps that its output does not depend on."""
+    needed = {plan.output}
+    for step in reversed(plan.steps):
+        if step.name in needed:
+            needed.update(step.inputs)
+    return replace(plan, steps=tuple(step for step in plan.steps if step.name in needed))
 
 
 def parts_of(value: object) -> Iterator[object]:
@@ -177,7 +209,15 @@ def refs_in(value: object) -> Iterator[Ref[Any]]:
 
 def fill(call: Call[T], results: Mapping[str, object]) -> Call[T]:
     """Return the call with every Ref replaced by its step's result."""
-    return _map_parts(call, Ref, lambda ref: results[ref.step])
+
+    def result_of(ref: Ref[Any]) -> object:
+        result = results[ref.step]
+        if not (isinstance(ref, AsFootage) and isinstance(result, Video)):
+            return result
+        shape = result.shape
+        return Footage(result.data, FootageShape(shape.width, shape.height, shape.seconds, shape.frame_rate))
+
+    return _map_parts(call, Ref, result_of)
 
 
 def _map_parts(value: Any, kind: type[Any], resolve: Callable[[Any], object]) -> Any:

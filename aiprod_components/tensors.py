@@ -152,7 +152,7 @@ class DecodedClip:
 
 @dataclass(frozen=True)
 class Frames:
-    """Raw frames, which never leave the stage that made them."""
+    """Raw frames. They leave the stage that made them only for a plugin's stage."""
 
     pixels: UInt8[Tensor, "B T H W 3"]
     frame_rate: float

@@ -84,7 +84,7 @@ def _plan(family: Family, name: str, *, is_small: bool) -> Plan:
         side = usual.sides(family)[0]
         fields |= {"num_frames": next((each for each in lengths if each > 1), 1)}
         fields |= {} if family.has_one_size else {"height": side, "width": side}
-    return parse_request(fields, family=family).plan(family)
+    return parse_request(fields, family=family).plan_without_plugin_stages(family)
 
 
 def _call_with_inputs(step: Step, plan: Plan, family: Family, results: dict[str, Any]) -> Call[Any]:

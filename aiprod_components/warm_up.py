@@ -35,6 +35,8 @@ def warm_up(family: Family, name: str, stage: Any, *, device: torch.device) -> N
     # A model on a remote server is not warmed up. Its architecture has no `outline` (a form without weights for rehearsals).
     if (device.type == "cpu" and not compiles) or family.architecture.outline is None:
         return
+    if name in family.plugins.stage_names:  # we know no request that a plugin accepts; its class can warm itself up
+        return
     # Without its weights, no request can use this stage. The upsampler and the refiner are usable only together.
     if family.missing_for(REFINING_STAGES if name in REFINING_STAGES else [name]):
         return

@@ -25,6 +25,7 @@ FAILURES: Mapping[type[BaseException], Failure] = {
     errors.LoraChangingError: Failure.OUTAGE,
     errors.ModeratorBusyError: Failure.OUTAGE,
     errors.NotReadyError: Failure.OUTAGE,
+    errors.PluginMissingError: Failure.OUTAGE,
     errors.StoreUnavailableError: Failure.OUTAGE,
     errors.WeightsChangedError: Failure.OUTAGE,
     errors.HostUnavailableError: Failure.OBSTACLE,

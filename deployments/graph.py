@@ -2,12 +2,13 @@
 
 - `family` builds the application of one model family, with a deployment for each stage: text_encoder, vae_encoder,
   denoiser, upsampler, refiner, vae_decoder, reward and optical_flow. A family with a language model adds
-  prompt_enhancer, and one that makes audio adds audio_encoder and audio_decoder.
+  prompt_enhancer, and one that makes audio adds audio_encoder and audio_decoder. Its plugins add their stages.
 - `shared` builds an application that runs several stages, of one or more families, in the same process.
 - `api` builds the ingress and the dispatcher, and the moderator if `args.moderation` is set. The dispatcher finds each
   stage by the names of its application and deployment.
 
-This graph does not say which stage feeds which: each request's plan does.
+`aiprod_components/graph.py` declares the stages and pipelines, and README.md shows them.
+Which stage feeds which is up to each request's plan.
 
 Serve runs each builder in a separate process before it starts any replica. To keep that process quick to start, each
 builder imports its deployment classes inside the function.
@@ -19,7 +20,7 @@ from ray import serve
 
 from aiprod_components.errors import ConfigError
 from aiprod_components.stages import stages_of
-from deployments.config.defaults import DEFAULTS, DISPATCHER, FAMILY, INGRESS, MODERATOR, SHARED
+from deployments.config.defaults import DEFAULTS, DISPATCHER, FAMILY, INGRESS, MODERATOR, SHARED, default_options
 from deployments.config.settings import ApiArgs, FamilyArgs, SharedArgs
 from deployments.start_retries import call_with_retries
 
@@ -34,7 +35,7 @@ def family(args: FamilyArgs) -> serve.Application:
     args = args.pinned()  # fix each Hugging Face name to a commit, so that all replicas load the same weights
     own_stages = args.own_stages(model_family)
     shared_stages = [stage for stage in stages_of(model_family) if stage not in own_stages]
-    stages = {stage: serve.deployment(name=stage, **DEFAULTS[stage])(DeployedStage).bind(args, stage) for stage in own_stages}
+    stages = {stage: serve.deployment(name=stage, **default_options(stage))(DeployedStage).bind(args, stage) for stage in own_stages}
     # Serve needs one root deployment in each application. FamilyRoot is that root, and holds the handles of the stages.
     return serve.deployment(name=FAMILY, **DEFAULTS[FAMILY])(FamilyRoot).bind(args.name, shared_stages, **stages)
 

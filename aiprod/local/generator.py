@@ -160,11 +160,11 @@ class VideoGenerator:
 
     def _check_pipeline(self) -> None:
         """Refuse a default pipeline that the model lacks, before its weights are fetched."""
-        from aiprod_components.pipelines import PIPELINES, choose_pipeline
+        from aiprod_components.pipelines import choose_pipeline, request_classes
 
         model = f"{self.name}/{self._pipeline}"
         _, pipeline = choose_pipeline(model, named=None, fields=set(), families={self.name: self._family})
-        PIPELINES[pipeline].check_family(self._family)
+        request_classes(self._family)[pipeline].check_family(self._family)
 
     def _read(self, prompt: str, settings: VideoSettings) -> "PlannedRequest":
         from aiprod.local.generation import read_request

@@ -106,10 +106,30 @@ def resolve_args(
     if "loras" in options and not _is_folder(options["loras"]):
         given = f"{spell('loras')}={options['loras']}"
         raise InvalidRequestError(f"{given} is not a folder; name the one that has the files", field="loras")
-    args = pin_names(model, {"weights": weights, **options})
+    args = pin_names(model, {"weights": weights, **_with_plugin_options(options, spell=spell)})
     files = (*HUB_ARGS, "magnitudes")
     paths = {key: str(Path(args[key]).absolute()) for key in files if isinstance(args.get(key), str) and Path(args[key]).exists()}
     return {"name": model or name_family(args["weights"])} | args | paths
+
+
+def _with_plugin_options(options: Mapping[str, Any], *, spell: FormatArgName) -> dict[str, Any]:
+    """Return the options with each PLUGIN.OPTION moved into `plugins`, and with absolute paths there. Raises AiprodError."""
+    from aiprod_components.plugins import Plugins, read_names
+
+    try:
+        plugins = {name: dict(own or {}) for name, own in read_names(options.get("plugins")).items()}
+    except (TypeError, ValueError) as error:
+        problem = f"{spell('plugins')} must be a list of names, or map each name to its options, got {options['plugins']!r}"
+        raise InvalidRequestError(problem, field="plugins") from error
+    others: dict[str, Any] = {}
+    for key, value in options.items():
+        plugin, _, option = key.rpartition(".")
+        if plugin in plugins:
+            plugins[plugin][option] = value
+        elif key != "plugins":
+            others[key] = value
+    resolved = {use.name: use.options_with_absolute_paths for use in Plugins.load(plugins)}
+    return others | ({"plugins": resolved} if resolved else {})
 
 
 def _check_naming(model: str, weights: str | None, *, spell: FormatArgName) -> None:

@@ -31,6 +31,7 @@ from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.models.flow.raft_published import find_raft
 from aiprod_components.models.tensor_file import TensorFile, copy_errors
 from aiprod_components.models.tiny_decoder_file import ENDINGS, SAFETENSORS
+from aiprod_components.plugins import Plugins, read_names
 from aiprod_components.stages import stages_of
 
 # The subpackages, in the order in which they are asked: the first architecture that recognizes a model serves it.
@@ -44,7 +45,7 @@ EXTRA_ARCHITECTURE_VARIABLE = "AIPROD_ARCHITECTURE"
 
 VALID_NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,62}")  # a valid model name
 # Of the args that all models accept (`COMMON_ARGS`), these are not looked up on the Hugging Face Hub by `pin_names`.
-_NON_HUB_ARGS = ("watermark", "flow_estimator", *ACCELERATION_ARGS, *LORA_BUDGET_ARGS, *ENCODING_ARGS)
+_NON_HUB_ARGS = ("watermark", "flow_estimator", "plugins", *ACCELERATION_ARGS, *LORA_BUDGET_ARGS, *ENCODING_ARGS)
 # The config args whose values may name something on the Hub.
 HUB_ARGS = (
     *(key for key in COMMON_ARGS if key not in _NON_HUB_ARGS),
@@ -80,12 +81,24 @@ def make_family(name: str, **args: Any) -> Family:
         raise ConfigError(f"reward chooses between drafts, and {name} makes none; leave it out")
     family = _with_helpers(replace(family, watermark=set_args.get("watermark"), encoding=encoding), set_args)
     family = replace(family, **{key: set_args[key] for key in LORA_BUDGET_ARGS if key in set_args})
+    family = _with_plugins(family, set_args)
     family = _with_flow(family, set_args.get("flow_estimator"))
     family = _with_acceleration(family, set_args)
     missing = family.missing_for(REFINING_STAGES)
     warnings = [family.warning, f"pipelines that refine are off: they need {missing}" if missing else None]
     warnings += [_replaced_loras(family), _large_cache(set_args.get("cache", 0.0))]
     return replace(family, warning="; ".join(filter(None, warnings)) or None)
+
+
+def _with_plugins(family: Family, given: Mapping[str, Any]) -> Family:
+    """Load the plugins that the args name. Raises ConfigError."""
+    if not given.get("plugins"):
+        return family
+    from aiprod_components.pipelines import request_classes  # a replica without plugins needs no pipelines
+
+    family = replace(family, plugins=Plugins.load(read_names(given["plugins"])))
+    request_classes(family)  # refuses a plugin that takes a built-in name
+    return family
 
 
 def _with_helpers(family: Family, given: Mapping[str, Any]) -> Family:
@@ -196,7 +209,7 @@ def family_without_weights(name: str, *, hint: str = "", options: Mapping[str, A
     if describe is None:
         return None
     set_args = {key: value for key, value in (options or {}).items() if value is not None}
-    return _with_acceleration(_with_flow(describe.load()(hint, set_args)), set_args)
+    return _with_acceleration(_with_flow(_with_plugins(describe.load()(hint, set_args), set_args)), set_args)
 
 
 def _architecture_for(name: str, given: Mapping[str, Any]) -> Architecture[Family]:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Literal
 from aiprod_components.calls.partial_guidance import PartialGuidance
 from aiprod_components.calls.skips import Skips
 from aiprod_components.plan import Input
+from aiprod_components.plugins.entry_points import find_sampler
 from aiprod_components.values import VideoShape
 
 if TYPE_CHECKING:  # so that planning does not load torch
@@ -71,6 +72,7 @@ class Guidance:
     interval: tuple[float, float] = (0.0, 1.0)
     modality_scale: float = 1.0
     isolated: str = "both"  # the cross-attention that the isolated pass turns off: one of `DIRECTIONS`
+    guider: str | None = None  # a plugin's guider, as PLUGIN:NAME, which replaces classifier-free guidance
 
     @property
     def is_none(self) -> bool:
@@ -100,7 +102,7 @@ class Sampling:
     sigmas: tuple[float, ...]
     guidance: Guidance
     seed: int
-    sampler: str = "euler"
+    sampler: str = "euler"  # a plugin's is named as PLUGIN:NAME
     audio_guidance: Guidance = Guidance()
     skips: Skips | None = None
 
@@ -115,7 +117,8 @@ class Sampling:
     @cached_property
     def network_calls(self) -> int:
         *starts, last = (len(self.passes_at(sigma)) for sigma in self.sigmas[:-1])
-        return sum(starts) * EVALUATIONS_PER_STEP[self.sampler] + last - self.skipped_in(self.num_inference_steps)
+        evaluations = EVALUATIONS_PER_STEP[self.sampler] if (added := find_sampler(self.sampler)) is None else added.evaluations
+        return sum(starts) * evaluations + last - self.skipped_in(self.num_inference_steps)
 
     def skipped_in(self, steps: int) -> int:
         """Count the passes that the first `steps` skip. A pass that the previous step did not run cannot be skipped."""

@@ -8,6 +8,7 @@ from jaxtyping import Float
 from torch import Tensor
 
 from aiprod_components.calls import Guidance, Pass, Projection
+from aiprod_components.diffusion.plugin_sampling import run_guider
 
 
 @dataclass(frozen=True)
@@ -22,13 +23,15 @@ class GuidedEstimate:
     momentum: Float[Tensor, "B *shape"] | None
 
 
-def combine(guidance: Guidance, denoised: Mapping[Pass, Tensor], *, momentum: Tensor | None, free: Tensor | None = None) -> GuidedEstimate:
+def combine(
+    guidance: Guidance, denoised: Mapping[Pass, Tensor], *, momentum: Tensor | None, free: Tensor | None = None, sigma: Tensor | None = None
+) -> GuidedEstimate:
     """Move the conditional estimate away from the other passes' estimates, separately for each sample of the batch.
 
     `denoised` has each pass's estimate of the clean latents: "conditional" with the prompt, "unconditional" with the
     negative prompt, "perturbed" with blocks skipped, and "isolated" without attention between audio and video.
 
-    `momentum` comes from the previous step's `GuidedEstimate`.
+    `momentum` comes from the previous step's `GuidedEstimate`. Only a plugin's guider reads the noise level `sigma`.
 
     `free` marks the positions that are being generated (None: all). Only those positions count in norms and standard
     deviations. So frames that are given, and for which all passes agree, do not change how the other frames are guided.
@@ -41,7 +44,9 @@ def combine(guidance: Guidance, denoised: Mapping[Pass, Tensor], *, momentum: Te
         return GuidedEstimate(conditional, momentum)
     mask = None if free is None else free.to(conditional.dtype).expand_as(conditional)
     result = conditional
-    if "unconditional" in denoised:
+    if "unconditional" in denoised and guidance.guider is not None:
+        result = run_guider(guidance.guider, conditional, denoised["unconditional"], scale=guidance.scale, sigma=sigma)
+    elif "unconditional" in denoised:
         difference = conditional - denoised["unconditional"]
         if guidance.projection is not None:  # adaptive projected guidance
             # Add the earlier steps' guidance. With a negative factor, this dampens what all steps have in common.

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pkgutil import resolve_name
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
+from aiprod_components.declarations import Code, load_code
 from aiprod_components.families.options import Options
 from aiprod_components.media.output.options import ENCODING_ARGS
 from aiprod_components.plan import Plan
@@ -37,6 +38,7 @@ COMMON_ARGS = (
     *ENCODING_ARGS,
     *ACCELERATION_ARGS,
     "tiny_decoder",
+    "plugins",
 )
 # The pipelines that an architecture can offer if it uses AIPROD's samplers, conditioning and guidance, instead of a library's.
 OWN_SAMPLER_PIPELINES = (
@@ -75,7 +77,7 @@ class StageCode:
       if these values are equal.
     """
 
-    code: str | Callable[..., Any]
+    code: Code
     networks: tuple[str, ...] = ()
     exists: Callable[[Any], bool] = lambda family: True
     can_batch: bool = False
@@ -83,7 +85,7 @@ class StageCode:
     modification: Callable[[Any], object] = lambda family: None
 
     def load(self) -> Callable[..., Any]:
-        return resolve_name(self.code) if isinstance(self.code, str) else self.code
+        return load_code(self.code)
 
 
 @dataclass(frozen=True)
@@ -97,8 +99,8 @@ class Architecture(Generic[F]):
     - `common_args`: those of `COMMON_ARGS` that it takes.
     - `unknown_arg_error`: the message for an argument that it does not take.
     - `make`: builds a family from name, weights folder and options. It reads configs and headers, never weights.
-    - `stages`: by their names in `stage_table.py`.
-    - `pipelines`: by their names in `pipelines/__init__.py`.
+    - `stages`: by their names in `graph.py`.
+    - `pipelines`: by their names in `graph.py`.
     - `without_weights`: builds, from a hint at the version and options, a family that can be planned but not run (None:
       it has random weights, or none).
     - `outline`: returns a family on the meta device, for `aiprod fit` (None: it computes nothing here).

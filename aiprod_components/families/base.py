@@ -36,6 +36,8 @@ from aiprod_components.media.output.options import Encoding
 from aiprod_components.models.flow.raft_published import PublishedRAFT
 from aiprod_components.models.text.token_counts import count_tokens
 from aiprod_components.models.tiny_decoder_file import TinyLatents
+from aiprod_components.plugins import Plugins
+from aiprod_components.plugins.entry_points import digest_of_plugin
 from aiprod_components.stage_table import RESIDENT_FRACTIONS
 from aiprod_components.values import LatentGrid, VideoShape
 
@@ -118,11 +120,13 @@ class Family(LoraLookup):
     watermark: str | None = None  # a name that `make_watermark` knows; None: no watermark
     acceleration: str = NO_ACCELERATION  # the default for requests that do not set it
     magnitudes: tuple[Magnitudes, ...] = ()  # the operator's MagCache tables, for step skipping
+    plugins: Plugins = field(default_factory=Plugins)
     encoding: Encoding = field(default_factory=Encoding)
     has_one_size: bool = False  # whether it generates only the frame size of `video`
     has_one_rate: bool = False  # whether it generates only the frame rate of `video`
     # Max width and height of its position embeddings, in addition to `limits`.
     largest_size: tuple[int, int] | None = None
+    own_shift: float | None = None  # the flow shift in the config of the model's own scheduler, if it samples with that
     is_distilled: bool = False  # whether the denoiser samples in a few predefined steps without a LoRA
     warning: str | None = None  # shown to the operator at startup
     # The folders of networks that are not in `weights`, by network.
@@ -360,18 +364,22 @@ class Family(LoraLookup):
         return fingerprint_of({"name": self.watermark, "key": key}, files_of_package(package))
 
     def hash_helpers(self) -> dict[str, str]:
-        """Hash the files of the helper models. One on the hub counts by its commit, whatever this node has of it."""
+        """Hash the plugins, and the files of the helper models. One on the hub counts by its commit, whatever this node has of it."""
         named = {
             arg: str(self.hub_names[folder])
             for arg in (*HELPER_MODEL_STAGES, "tiny_decoder")
             if (folder := getattr(self, arg)) in self.hub_names
         }
         named |= {} if self.flow_estimator is None else {"flow_estimator": self.flow_estimator.name}
+        for use in self.plugins:
+            named[f"plugin {use.name}"] = f"{digest_of_plugin(use.name)} {use.options_without_paths}"
         return named | hash_files(self._helper_files())
 
     def _helper_files(self) -> list[tuple[str, Path]]:
         folders: dict[str, Path | None] = {arg: getattr(self, arg) for arg in HELPER_MODEL_STAGES}
         files = [file for arg, folder in folders.items() if folder not in self.hub_names for file in files_below(arg, folder, "")]
+        for option, path in (each for use in self.plugins for each in use.paths.items()):
+            files += files_below(option, path, "") if path.is_dir() else [(option, path)]
         return files if self.tiny_decoder is None or self.tiny_decoder in self.hub_names else [*files, ("tiny_decoder", self.tiny_decoder)]
 
     def hashed_files(self) -> list[Path]:

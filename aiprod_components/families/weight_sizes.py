@@ -127,6 +127,8 @@ def is_streamed(family: Family, stage: str) -> bool:
 
 def resident_bytes(family: Family, stage: str) -> float:
     """Estimate the bytes of weights that a stage has on its GPU, with the family's options."""
+    if stage in family.plugins.stage_names:
+        return family.plugins.find_stage(stage)[1].gpu_gb * 1e9
     if stage in family.missing_weights or stage not in family.architecture.stages:
         return 0.0
     names = filter(family.has, family.networks_of(stage))

@@ -1,51 +1,31 @@
 """Choose the pipeline for a request, fill in the model's defaults, and validate its fields.
 
 A pipeline is a subclass of `VideoRequest` whose `record` method builds a plan. Each pipeline has a module here and
-an entry in `PIPELINES`. Read `ti2vid_two_stages.py` first. `request/` holds the pipelines' common fields and checks.
+an entry in `graph.py`. Read `ti2vid_two_stages.py` first. `request/` holds the pipelines' common fields and checks.
 `features/` holds what several pipelines offer, such as long videos and drafts.
 """
 
 from collections.abc import Collection, Iterator, Mapping
 from types import MappingProxyType
-from typing import Any
+from typing import Any, cast
 
 from pydantic.fields import FieldInfo
 
+from aiprod_components.declarations import load_code
 from aiprod_components.errors import InvalidRequestError, UnknownModelError
 from aiprod_components.errors import shown as shown
 from aiprod_components.families.base import Family
+from aiprod_components.graph import BUILT_IN
 from aiprod_components.lora.description import LoraFile
 from aiprod_components.lora.names import MAX_STEPS, expand_pair_name, possible_steps
-from aiprod_components.pipelines.audio_to_video import AudioToVideo
-from aiprod_components.pipelines.distilled import Distilled
-from aiprod_components.pipelines.ic_lora import ICLora
-from aiprod_components.pipelines.keyframe_interpolation import KeyframeInterpolation
-from aiprod_components.pipelines.native import Native
-from aiprod_components.pipelines.optical_flow import OpticalFlow
-from aiprod_components.pipelines.remote import Remote
 from aiprod_components.pipelines.request.field_errors import explain as explain
 from aiprod_components.pipelines.request.field_errors import missing_fields, unknown_field_error, validated
 from aiprod_components.pipelines.request.field_types import AudioGuidance, LoraChoice, SkipGuidance
 from aiprod_components.pipelines.request.video_request import VideoRequest
-from aiprod_components.pipelines.retake import Retake
-from aiprod_components.pipelines.text_to_audio import TextToAudio
-from aiprod_components.pipelines.ti2vid_one_stage import TI2VidOneStage
-from aiprod_components.pipelines.ti2vid_two_stages import TI2VidTwoStages
+from aiprod_components.pipelines.with_plugins import derive_classes
 
-# All pipelines by name. A family's default is the first one that it has weights for.
-PIPELINES: dict[str, type[VideoRequest]] = {
-    "ti2vid_two_stages": TI2VidTwoStages,
-    "ti2vid_one_stage": TI2VidOneStage,
-    "distilled": Distilled,
-    "ic_lora": ICLora,
-    "keyframe_interpolation": KeyframeInterpolation,
-    "retake": Retake,
-    "audio_to_video": AudioToVideo,
-    "text_to_audio": TextToAudio,
-    "native": Native,
-    "remote": Remote,
-    "optical_flow": OpticalFlow,
-}
+# The built-in pipelines by name. `request_classes` has those of a family with plugins.
+PIPELINES: dict[str, type[VideoRequest]] = {each.name: cast(Any, load_code(each.code)) for each in BUILT_IN.pipelines}
 # If a request names no pipeline, its fields select one: a request with `keyframes` gets "keyframe_interpolation".
 # The first matching entry wins. A field selects nothing if the family's default pipeline accepts that field too.
 PIPELINE_BY_FIELD: dict[str, str] = {
@@ -68,9 +48,16 @@ SCHEDULE_FIELDS = {"num_inference_steps", "scheduler", "flow_shift"}  # the fiel
 DEFAULT_OVERRIDDEN_BY: dict[str, set[str]] = {"sigmas": SCHEDULE_FIELDS, "guidance_scale_2": {"guidance_scale"}}
 
 
+def request_classes(family: Family | None) -> Mapping[str, type[VideoRequest]]:
+    """Return the request class of each pipeline, with what a family's plugins add. The family may lack the weights for some."""
+    if family is None or not family.plugins:
+        return PIPELINES
+    return derive_classes(tuple(PIPELINES.values()), family.plugins.names)
+
+
 def pipelines_of(family: Family) -> dict[str, type[VideoRequest]]:
     """Return the pipelines that a family has weights for."""
-    return {name: request for name, request in PIPELINES.items() if request.family_error(family) is None}
+    return {name: request for name, request in request_classes(family).items() if request.family_error(family) is None}
 
 
 def default_pipeline(family: Family) -> str:
@@ -80,8 +67,9 @@ def default_pipeline(family: Family) -> str:
 
 def fields_of(pipeline: str, family: Family | None = None) -> dict[str, FieldInfo]:
     """Return the fields that a request of this pipeline may have, for one family or for any."""
-    absent = {} if family is None else PIPELINES[pipeline].unsupported_fields(family)
-    return {name: info for name, info in PIPELINES[pipeline].model_fields.items() if name not in absent}
+    request = request_classes(family)[pipeline]
+    absent = {} if family is None else request.unsupported_fields(family)
+    return {name: info for name, info in request.model_fields.items() if name not in absent}
 
 
 def defaults_of(family: Family, pipeline: str | None = None, given: Mapping[str, Any] | None = None) -> dict[str, Any]:
@@ -91,7 +79,7 @@ def defaults_of(family: Family, pipeline: str | None = None, given: Mapping[str,
     as a LoRA's settings.
     """
     pipeline = pipeline or default_pipeline(family)
-    request = PIPELINES[pipeline]
+    request = request_classes(family)[pipeline]
     known = fields_of(pipeline, family)
     guidance = family.sampling.guidance
     video = family.refined if request.refines and family.refined is not None else family.video
@@ -184,14 +172,15 @@ def choose_pipeline(
     """
     family, _, suffix = model.partition("/")
     default = default_pipeline(families[family]) if family in families else next(iter(PIPELINES))
-    own = PIPELINES[default].model_fields
+    classes = request_classes(families.get(family))
+    own = classes[default].model_fields
     implied = next((pipeline for field, pipeline in PIPELINE_BY_FIELD.items() if field in fields and field not in own), default)
     pipeline = (suffix or implied) if named is None else named
     if suffix and pipeline != suffix:
         raise InvalidRequestError(
             f"model names pipeline {shown(suffix)} and pipeline says {shown(pipeline)}; leave one out", field="pipeline"
         )
-    if not isinstance(pipeline, str) or pipeline not in PIPELINES:
+    if not isinstance(pipeline, str) or pipeline not in classes:
         field = "model" if suffix else "pipeline"
         served = pipelines_of(families[family]) if family in families else PIPELINES
         raise UnknownModelError(f"pipeline {shown(pipeline)} is unknown; the pipelines are {', '.join(served)}", field=field)
@@ -205,9 +194,9 @@ def parse_request(record: dict[str, Any], *, family: Family) -> VideoRequest:
     _, pipeline = choose_pipeline(family.name, named=record.get("pipeline"), fields=record.keys(), families={family.name: family})
     known = fields_of(pipeline, family)
     if unknown := [name for name in record if name not in known]:
-        raise unknown_field_error(unknown[0], known=list(known), absent=PIPELINES[pipeline].unsupported_fields(family))
+        raise unknown_field_error(unknown[0], known=list(known), absent=request_classes(family)[pipeline].unsupported_fields(family))
     made = ["image"] if record.get("first_frame_model") else []
-    if missing := PIPELINES[pipeline].required_fields(family).difference(record, made):
+    if missing := request_classes(family)[pipeline].required_fields(family).difference(record, made):
         raise missing_fields(sorted(missing))
     if record.get("sigmas") is not None and (schedule := record.keys() & SCHEDULE_FIELDS):
         raise InvalidRequestError(f"sigmas are the steps, so {min(schedule)} says nothing; leave one of them out", field="sigmas")
@@ -238,4 +227,4 @@ def with_defaults(pipeline: str, given: Mapping[str, Any], *, family: Family) ->
     trained = family.sampling.distilled_sigmas
     if family.is_distilled and "sigmas" in fields_of(pipeline, family) and not _is_overridden("sigmas", trained, given):
         defaults.setdefault("sigmas", trained)
-    return validated(PIPELINES[pipeline], {**defaults, **given, "pipeline": pipeline})
+    return validated(request_classes(family)[pipeline], {**defaults, **given, "pipeline": pipeline})

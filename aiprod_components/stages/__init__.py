@@ -27,7 +27,8 @@ OPTICAL_FLOW = StageCode(f"{__name__}.optical_flow:FlowEstimator", ("raft",), ex
 def stages_of(family: Family) -> tuple[str, ...]:
     """Return the stages that a family has, in the order in which they run."""
     code_by_stage = family.architecture.stages
-    return tuple(stage for stage in STAGES if stage in code_by_stage and code_by_stage[stage].exists(family))
+    built_in = (stage for stage in STAGES if stage in code_by_stage and code_by_stage[stage].exists(family))
+    return *built_in, *family.plugins.stage_names
 
 
 def stages_on_ranks(family: Family, stages: Iterable[str]) -> list[str]:
@@ -57,11 +58,13 @@ def make_stage(name: str, family: Family, *, device: "torch.device", ranks: "Ran
     """
     if missing := family.missing_weights.get(name):
         return IdleStage(missing)
+    if name in family.plugins.stage_names and ranks is None:
+        from aiprod_components.stages.plugin_stage import make_plugin_stage  # loads torch
+
+        return make_plugin_stage(name, family, device=device)
+    if ranks is not None and (error := family.sharing_error(name)):
+        raise ConfigError(error)
     if device.type != "meta":
         family.pull_helpers(name)  # downloads the helper models and LoRAs that the stage uses
     make = family.architecture.stages[name].load()
-    if ranks is None:
-        return make(family, device=device)
-    if error := family.sharing_error(name):
-        raise ConfigError(error)
-    return make(family, device=device, ranks=ranks)
+    return make(family, device=device) if ranks is None else make(family, device=device, ranks=ranks)

@@ -57,7 +57,7 @@ class StreamStep:
         x, sigma = self.query
         denoised: Velocities = {kind: x - sigma * velocity for kind, velocity in velocities.items()}
         # Always use the previous step's momentum: it accumulates over steps, not over the queries within a step.
-        guided = combine(self._guidance, denoised, momentum=self.stream.momentum, free=free)
+        guided = combine(self._guidance, denoised, momentum=self.stream.momentum, free=free, sigma=sigma)
         self._momentum = guided.momentum
         return guided.denoised
 

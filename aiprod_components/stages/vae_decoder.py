@@ -6,20 +6,22 @@ raw frames never fill the memory.
 
 from collections.abc import Iterator
 from functools import partial
-from typing import cast, overload
+from typing import Any, cast, overload
 
 import torch
 from jaxtyping import Float
 from torch import Tensor
 
 from aiprod_components.calls import DecodeTiny, DecodeVideo
+from aiprod_components.calls.decoding import RAW_FRAMES
 from aiprod_components.calls.stream import EncodePart, StreamPart
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.media.output.encoders import Encoder
 from aiprod_components.stages.base import Progress, UnfinishedResult, finish_in_this_thread
+from aiprod_components.stages.preserved_source import with_preserved_frames
 from aiprod_components.stages.tiny_decoder import load_tiny_decoder
-from aiprod_components.stages.video_file import Pixels, make_part, make_video
+from aiprod_components.stages.video_file import Pixels, collect_frames, make_part, make_video
 from aiprod_components.tensors import Latents
 from aiprod_components.values import Video
 from aiprod_components.watermarks import make_watermark
@@ -57,9 +59,11 @@ class VideoDecoder:
         rgb_bytes = 3 * video.num_frames * video.height * video.width
         return UnfinishedResult(self.frames(decode, progress), partial(self._encode, call), rgb_bytes)
 
-    def _encode(self, call: DecodeVideo | EncodePart, frames: Iterator[Pixels]) -> Video | StreamPart:
+    def _encode(self, call: DecodeVideo | EncodePart, frames: Iterator[Pixels]) -> Any:
         if isinstance(call, EncodePart):
             return make_part(frames, call, watermark=self._watermark, encoder=self._file_encoder)
+        if call.container == RAW_FRAMES:
+            return collect_frames(with_preserved_frames(frames, call.kept_frames, call.video), video=call.video)
         return make_video(frames, call, watermark=self._watermark, encoder=self._file_encoder)
 
     def working_bytes(self, call: DecodeVideo | EncodePart) -> float | None:

@@ -24,8 +24,8 @@ from aiprod_components.media.output.technical_check import TechnicalCheck
 from aiprod_components.media.output.thumbnails import Thumbnails
 from aiprod_components.stages.frame_memory import borrow, to_host
 from aiprod_components.stages.preserved_source import with_preserved_audio, with_preserved_frames
-from aiprod_components.tensors import Latents, Waveform
-from aiprod_components.values import Finding, Footage, Video
+from aiprod_components.tensors import Frames, Latents, Waveform
+from aiprod_components.values import Finding, Footage, Video, VideoShape
 from aiprod_components.watermarks import Watermark
 
 Pixels = UInt8[Tensor, "1 t H W 3"]
@@ -74,6 +74,17 @@ def make_video(chunks: Iterator[Pixels], call: DecodeVideo, *, watermark: Waterm
         findings += (Finding("low_quality", 0.0, f"no draft scored {call.enough:g}; the best has {quality:.2f}"),)
     media_type = STILL_TYPES.get(call.container, "video/mp4")
     return Video(data, call.video, digest.hexdigest(), media_type, findings, quality, thumbnails.files())
+
+
+def collect_frames(chunks: Iterator[Pixels], *, video: VideoShape) -> Frames:
+    """Copy chunks of frames into one tensor, as they arrive."""
+    pixels = torch.empty((1, video.num_frames, video.height, video.width, 3), dtype=torch.uint8)
+    start = 0
+    for chunk in chunks:
+        pixels[:, start : start + chunk.shape[1]] = chunk
+        start += chunk.shape[1]
+    assert start == video.num_frames, "a stage gives the frames that its call says"
+    return Frames(pixels, video.frame_rate)
 
 
 def make_part(chunks: Iterator[Pixels], call: EncodePart, *, watermark: Watermark | None, encoder: Encoder) -> StreamPart:

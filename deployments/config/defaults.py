@@ -9,7 +9,8 @@ Keep this module's imports small, because the autoscaling policy imports it in S
 from collections.abc import Mapping
 from typing import Any
 
-from aiprod_components.stage_table import STAGES, StageKind
+from aiprod_components.declarations import PLUGIN_POOL, Pool
+from aiprod_components.stage_table import STAGES
 
 # The names of the deployments that are not stages.
 FAMILY = "family"  # the root of a model's application
@@ -42,7 +43,7 @@ def _options(*, ongoing: int, queued: int, drain: float = 60, health_period: flo
     }
 
 
-def _stage_options(stage: StageKind) -> dict[str, Any]:
+def _stage_options(stage: Pool) -> dict[str, Any]:
     # A "light" stage is a small one, such as the audio encoder. It reserves almost no CPU.
     light = {"ray_actor_options": {"num_cpus": 0.02}} if stage.is_light else {}
     return _options(ongoing=stage.max_ongoing, queued=stage.max_queued, drain=stage.drain_seconds) | STAGE_ROUTER_OPTIONS | light
@@ -74,6 +75,16 @@ DEFAULTS: Mapping[str, Mapping[str, Any]] = {
 }
 
 
+def default_options(deployment: str) -> Mapping[str, Any]:
+    """Return the default options of a deployment. Any name that `DEFAULTS` lacks is that of a plugin's stage."""
+    return DEFAULTS.get(deployment) or _stage_options(PLUGIN_POOL)
+
+
+def is_stage(deployment: str) -> bool:
+    """Return whether a deployment serves one stage, a built-in one or a plugin's."""
+    return deployment not in (FAMILY, INGRESS, DISPATCHER, MODERATOR, SHARED)
+
+
 def with_defaults(deployment: Mapping[str, Any]) -> dict[str, Any]:
     """Return a deployment of serve_config.yaml with the options that Serve will use."""
-    return {**DEFAULTS[deployment["name"]], **deployment}
+    return {**default_options(deployment["name"]), **deployment}

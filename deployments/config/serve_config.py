@@ -30,10 +30,22 @@ from aiprod_components.families.stage_weights import with_weights
 from aiprod_components.files.config_files import YamlFile, read_yaml
 from aiprod_components.files.written_values import correct_slips, describe_validation_error, meant_or_all, named
 from aiprod_components.hub.repositories import is_named
+from aiprod_components.plugins import stages_added_by
 from aiprod_components.stage_table import STAGES
 from aiprod_components.stages import stages_of
 from deployments.addresses import LOOPBACK, is_local_host
-from deployments.config.defaults import API, API_BUILDER, DISPATCHER, FAMILY, FAMILY_BUILDER, INGRESS, MODERATOR, SHARED, SHARED_BUILDER
+from deployments.config.defaults import (
+    API,
+    API_BUILDER,
+    DISPATCHER,
+    FAMILY,
+    FAMILY_BUILDER,
+    INGRESS,
+    MODERATOR,
+    SHARED,
+    SHARED_BUILDER,
+    is_stage,
+)
 from deployments.config.gpus import gpus_errors
 from deployments.config.mistakes import Mistake, mistake, mistake_in
 from deployments.config.placement import placement_errors
@@ -187,6 +199,8 @@ def _application_errors(application: dict[str, Any]) -> Iterator[Mistake]:
         return
     args, deployments = BUILDERS[application["import_path"]]
     yield from _invalid_fields(application.get("args") or {}, args, at=f"{name}.args")
+    plugin_stages = _plugin_stages(application)
+    deployments = deployments | dict.fromkeys(plugin_stages, StageConfig)
     yield from _unknown_keys(application.get("autoscaling_policy") or {}, AutoscalingPolicy, at=f"{name}.autoscaling_policy")
     is_readable = True
     for deployment in application.get("deployments") or []:
@@ -207,7 +221,19 @@ def _application_errors(application: dict[str, Any]) -> Iterator[Mistake]:
         else:
             yield from placement_errors(Deployment.of(deployment, application=name))
     if is_readable:
-        yield from policy_errors(application, at=name, stages=(*STAGES, SHARED))
+        yield from policy_errors(application, at=name, stages=(*STAGES, *plugin_stages, SHARED))
+
+
+def _plugin_stages(application: Mapping[str, Any]) -> Sequence[str]:
+    """Return the deployments that plugins add to a family's application.
+
+    If a plugin cannot be loaded, any other deployment may be its stage. Building the family reports the plugin.
+    """
+    if application["import_path"] != FAMILY_BUILDER:
+        return ()
+    added = stages_added_by((application.get("args") or {}).get("plugins"))
+    listed = [deployment["name"] for deployment in application.get("deployments") or []]
+    return list(filter(is_stage, listed)) if added is None else added
 
 
 def _build(args: FamilyArgs) -> Family | AiprodError:

@@ -3,17 +3,29 @@
 import math
 import os
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal, Self, get_args, get_origin, get_type_hints
 
 from limits import parse
-from pydantic import AfterValidator, BaseModel, ConfigDict, Field, ValidationError, create_model, field_validator, model_validator
+from pydantic import (
+    BaseModel,
+    BeforeValidator,
+    ConfigDict,
+    Field,
+    JsonValue,
+    ValidationError,
+    ValidationInfo,
+    create_model,
+    field_validator,
+    model_validator,
+)
 
 from aiprod_components.architectures import ARCHITECTURES, make_family, pin_names
 from aiprod_components.errors import CheckpointError
 from aiprod_components.families.base import Family
 from aiprod_components.files.written_values import matching
+from aiprod_components.plugins import read_names, stages_added_by
 from aiprod_components.stage_table import STAGES
 from aiprod_components.stages import stages_of
 from deployments.config.moderation import ModerationArgs
@@ -35,9 +47,14 @@ class _Strict(BaseModel):
     model_config = ConfigDict(extra="forbid", frozen=True)
 
 
-def _check_stages(named: list[str]) -> list[str]:
-    if unknown := [stage for stage in named if stage not in STAGES]:
-        raise ValueError(f"{unknown[0]} is no stage; the stages are {', '.join(STAGES)}")
+def _check_stages(named: list[str] | None, plugins: Iterable[object]) -> list[str] | None:
+    """Refuse a name that is no stage. `plugins` has each family's arg of that name."""
+    if others := [stage for stage in named or () if stage not in STAGES]:
+        added = [stages_added_by(each) for each in plugins]
+        known = [*STAGES, *(stage for stages in added for stage in stages or ())]
+        # If a plugin cannot be loaded, its stages are unknown. Building its family then says why.
+        if None not in added and (unknown := [stage for stage in others if stage not in known]):
+            raise ValueError(f"{unknown[0]} is no stage; the stages are {', '.join(dict.fromkeys(known))}")
     return named
 
 
@@ -87,10 +104,18 @@ class CommonArgs(_Strict):
         default=None, description="The encoder's quality, from 1 (the best and largest) to 51; by default about 14."
     )
     nvenc: bool | None = Field(default=None, description="Whether a GPU that has a video encoder encodes the files; by default true.")
-    shared_stages: Annotated[list[str], AfterValidator(_check_stages)] | None = Field(
+    plugins: Annotated[dict[str, dict[str, JsonValue] | None], BeforeValidator(read_names)] | None = Field(
+        default=None, description="Installed [plugins](../extending/plugins.md): a list of their names, or each name with its options."
+    )
+    shared_stages: list[str] | None = Field(
         default=None,
         description="Stages that its application leaves to [shared pools](../clusters/scaling.md#models-share-a-pool).",
     )
+
+    @field_validator("shared_stages")
+    @classmethod
+    def _check_shared_stages(cls, named: list[str] | None, info: ValidationInfo) -> list[str] | None:
+        return _check_stages(named, [info.data.get("plugins")])
 
 
 def _option_fields() -> dict[str, Any]:
@@ -137,7 +162,12 @@ class SharedArgs(_Strict):
     """
 
     families: list[FamilyArgs] = Field(min_length=1)
-    stages: Annotated[list[str], Field(min_length=1), AfterValidator(_check_stages)] | None = None
+    stages: Annotated[list[str], Field(min_length=1)] | None = None
+
+    @field_validator("stages")
+    @classmethod
+    def _check_own_stages(cls, named: list[str] | None, info: ValidationInfo) -> list[str] | None:
+        return _check_stages(named, [family.plugins for family in info.data.get("families", ())])
 
     def stages_of(self, family: Family) -> tuple[str, ...]:
         """Return the stages of a family that this process serves."""

@@ -12,9 +12,8 @@ from typing import Any, Generic, Literal, Self, TypeVar
 
 from pydantic import BaseModel, ConfigDict, Field, NonNegativeFloat, NonNegativeInt, PositiveInt, model_validator
 
-from aiprod_components.stage_table import STAGES
 from deployments.config.autoscaling import PolicyArgs, is_work_policy
-from deployments.config.defaults import API_BUILDER, DEFAULTS, DISPATCHER, FAMILY_BUILDER, SHARED, SHARED_BUILDER
+from deployments.config.defaults import API_BUILDER, DISPATCHER, FAMILY_BUILDER, SHARED, SHARED_BUILDER, default_options, is_stage
 from deployments.config.settings import ApiArgs, DispatcherConfig, FamilyArgs, SharedArgs, SharedConfig, StageConfig
 
 DEFAULT_APPLICATION_NAME = "default"  # Serve's name for an application without one
@@ -104,7 +103,7 @@ class Deployment(_Options):
 
     @classmethod
     def of(cls, written: RawConfig, *, application: str = DEFAULT_APPLICATION_NAME) -> Self:
-        return cls.model_validate({**DEFAULTS.get(written["name"], {}), **written, "application": application})
+        return cls.model_validate({**default_options(written["name"]), **written, "application": application})
 
     @property
     def qualified_name(self) -> str:
@@ -160,7 +159,7 @@ class Deployment(_Options):
         """The `user_config` of a stage or a shared process. Other deployments have a stage's defaults."""
         if self.name == SHARED:
             return SharedConfig.model_validate(self.user_config)
-        return StageConfig.model_validate(self.user_config if self.name in STAGES else {})
+        return StageConfig.model_validate(self.user_config if is_stage(self.name) else {})
 
 
 @dataclass(frozen=True)

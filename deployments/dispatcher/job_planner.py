@@ -1,10 +1,12 @@
 """Load the request of a job that a dispatcher has claimed, and turn the request into a plan."""
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines.features.first_frame import plan_video
 from aiprod_components.pipelines.features.streams import with_stream_parts
+from aiprod_components.plan import Plan
 from deployments.config.settings import ApiArgs
 from deployments.jobs.records import Job
 from deployments.messages.weights import Weights
@@ -15,12 +17,22 @@ from deployments.service.upload_budget import ChargeBytes
 from deployments.storage.stores import Storage
 
 
-def plan_job(
-    job: Job, weights: Weights, *, args: ApiArgs, families: Mapping[str, Family], storage: Storage, count: ChargeBytes | None = None
-) -> JobResults:
-    """Plan a claimed job, and compute the cache keys of its steps. The returned object holds the plan and these keys.
+@dataclass(frozen=True)
+class PlannedJob:
+    """A job's plan. If the job extends a video, `source_chunks` names the steps that produce that video's frames and audio."""
 
-    `weights` has the current fingerprints of the model's weights, which go into the cache keys.
+    job: Job
+    plan: Plan
+    source_chunks: tuple[str, ...]
+
+    def results(self, weights: Weights, *, args: ApiArgs, storage: Storage) -> JobResults:
+        """Compute the cache keys of the steps. `weights` has the current fingerprints of the models' weights, which go into the keys."""
+        return JobResults(self.job, self.plan, weights, args=args, storage=storage, source_chunks=self.source_chunks)
+
+
+def plan_job(job: Job, *, args: ApiArgs, families: Mapping[str, Family], storage: Storage, count: ChargeBytes | None = None) -> PlannedJob:
+    """Plan a claimed job.
+
     `count` is called with a number of bytes as the job's uploads are loaded, so that the caller can limit their memory.
     Raises InvalidRequestError if the job's family can no longer serve the request.
     """
@@ -30,6 +42,8 @@ def plan_job(
     # A streamed video is delivered in parts while it is being made. It needs extra steps that encode those parts.
     unmoderated_plan = with_stream_parts(plan) if job.is_streamed else plan
     plan = add_moderation_steps(unmoderated_plan, request, args=args)
-    # A job may extend an earlier video. Its plan then includes the steps that produce that video's frames and audio.
-    earlier_video_steps = source_chunks(plan, request, family) if job.extended_from else ()
-    return JobResults(job, plan, weights, args=args, storage=storage, source_chunks=earlier_video_steps)
+    if not job.extended_from:
+        return PlannedJob(job, plan, ())
+    # The earlier video's chunks are found among the decoder's inputs, where a plugin's stage would stand in their place.
+    models_plan = plan_video(request, family=family, families=families, with_plugin_stages=False) if family.plugins else plan
+    return PlannedJob(job, plan, source_chunks(models_plan, request, family))

@@ -18,7 +18,6 @@ from aiprod_components.errors import (
     WeightsChangedError,
 )
 from aiprod_components.families.base import Family
-from aiprod_components.pipelines.features.first_frame import FIELD as FIRST_FRAME_MODEL
 from aiprod_components.stages import stages_of
 from deployments.config.defaults import MODERATOR
 from deployments.config.settings import ApiArgs, DispatcherConfig
@@ -148,14 +147,18 @@ class JobWorker:
         job = attempt.job
         began = time.time()
         if attempt.run is None:
-            try:
-                handles, weights = await self._find_family(attempt)
-            except (UnavailableError, RayError, RayServeException) as error:
-                raise NotReadyError(f"model {job.family} is not ready ({type(error).__name__})") from error
+            handles, weights = await self._find_family(attempt, job.family)
             uploads.close()  # what an earlier try has counted
             count = uploads.enter_context(self._upload_budgets[job.job_class].hold(job.tenant))
-            plan = partial(plan_job, job, weights, args=self._args, families=self._families, storage=self._storage, count=count)
-            attempt.run = JobRun(await in_store_thread(plan), attempt.priority, args=self._args, storage=self._storage, handles=handles)
+            planned = await in_store_thread(
+                partial(plan_job, job, args=self._args, families=self._families, storage=self._storage, count=count)
+            )
+            for other in planned.plan.other_families:  # their steps name their stages as FAMILY.STAGE
+                theirs, their_weights = await self._find_family(attempt, other)
+                weights = weights.with_other_family(other, their_weights, stages=theirs)
+                handles = {**handles, **{f"{other}.{stage}": handle for stage, handle in theirs.items()}}
+            results = await in_store_thread(partial(planned.results, weights, args=self._args, storage=self._storage))
+            attempt.run = JobRun(results, attempt.priority, args=self._args, storage=self._storage, handles=handles | self._moderator)
             attempt.run.dispatcher = self._replica
             attempt.run.gates = self._gates if job.job_class is JobClass.BATCH else None
             record_planning(job, began)
@@ -173,7 +176,7 @@ class JobWorker:
             error, job.job_class, attempt=job.attempt, tries=attempt.failed_tries, config=self.config, was_bystander=was_bystander
         )
         code = error.code if isinstance(error, AiprodError) and failure_of(error) is not Failure.LOSS else "worker_lost"
-        for family in self._families_of(job):
+        for family in (job.family, *(() if attempt.run is None else attempt.run.plan.other_families)):
             self._weights[family].forget()
         if isinstance(error, WeightsChangedError):
             self._weights[error.family or job.family].note_refusal(error)
@@ -229,28 +232,16 @@ class JobWorker:
                     await in_store_thread(index_or_discard_results, attempt.run.unrecorded, self._storage)
         self._on_settled(attempt)
 
-    async def _find_family(self, attempt: Attempt) -> tuple[dict[str, DeploymentHandle], Weights]:
-        """Return the stages that a job may need, and their weights, by the `stage_id` of its steps."""
-        job = attempt.job
-        handles = self._stages.handles(job.family)
-        weights = await self._fetch_weights(attempt, job.family, handles)
-        for other in self._families_of(job)[1:]:
-            theirs = self._stages.handles(other)
-            weights = weights.with_other_family(other, await self._fetch_weights(attempt, other, theirs), stages=theirs)
-            handles = {**handles, **{f"{other}.{stage}": handle for stage, handle in theirs.items()}}
-        return {**handles, **self._moderator}, weights
-
-    async def _fetch_weights(self, attempt: Attempt, family: str, handles: Mapping[str, DeploymentHandle]) -> Weights:
-        attempt.queried_stage = f"{family}.{stage_to_ask(handles)}"
+    async def _find_family(self, attempt: Attempt, family: str) -> tuple[dict[str, DeploymentHandle], Weights]:
+        """Return a family's stages and their weights. Raises NotReadyError."""
         try:
-            return await self._weights[family].fetch(handles)
+            handles = self._stages.handles(family)
+            attempt.queried_stage = f"{family}.{stage_to_ask(handles)}"
+            return handles, await self._weights[family].fetch(handles)
+        except (UnavailableError, RayError, RayServeException) as error:
+            raise NotReadyError(f"model {family} is not ready ({type(error).__name__})") from error
         finally:
             attempt.queried_stage = None
-
-    def _families_of(self, job: Job) -> list[str]:
-        """Return the job's family, and the one that makes its first frame, if that is another. Planning refuses one that is not served."""
-        other: str = job.record.get(FIRST_FRAME_MODEL) or ""
-        return [job.family, *([other] if other in self._families and other != job.family else [])]
 
 
 async def _outlast_outage(claim: Claim, write: Callable[[], Job | None]) -> Job | None:

@@ -27,7 +27,7 @@ class DispatcherTelemetry:
         for family in families:
             # Create each Prometheus series in advance, with the value 0; `first_series.py` explains why.
             # Take all pipelines of the architecture, because a LoRA that is added later may enable more of them.
-            pipelines = family.architecture.pipelines
+            pipelines = (*family.architecture.pipelines, *family.plugins.pipeline_names)
             self._registry.create_series(list_series(family.name, pipelines, stages_of(family)))
 
     def create_stranded_series(self, families: Iterable[str]) -> None:

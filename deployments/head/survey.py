@@ -8,6 +8,7 @@ from typing import Any
 
 import ray
 
+from aiprod_components.plugins import stages_added_by
 from aiprod_components.stage_table import STAGES
 from deployments import ray_internals
 from deployments.config.defaults import SHARED, SHARED_BUILDER
@@ -109,7 +110,7 @@ def _hosts(applications: Mapping[str, Any]) -> dict[str, str]:
         f"{family.get('name')}.{stage}": name
         for name, args in shared.items()
         for family in _listed(args.get("families"), dict)
-        for stage in _listed(args.get("stages"), str) or STAGES
+        for stage in _listed(args.get("stages"), str) or (*STAGES, *(stages_added_by(family.get("plugins")) or ()))
     }
 
 

@@ -10,7 +10,6 @@ from typing import Annotated
 from pydantic import Field
 
 from aiprod_components.errors import ForbiddenError, InvalidRequestError, shown
-from aiprod_components.pipelines import PIPELINES
 from deployments.jobs.analytics import DAY
 from deployments.service.auth import ADMIN, Caller
 from deployments.service.parsing.model_names import ModelNames
@@ -42,8 +41,8 @@ def split_model(model: str | None, names: ModelNames) -> tuple[str | None, str |
     if model is None:
         return None, None
     family, slash, pipeline = names.resolve(model).partition("/")
-    if slash and pipeline not in PIPELINES:
-        message = f"model must be a name that jobs show, perhaps with one of the pipelines {', '.join(PIPELINES)}"
+    if slash and pipeline not in names.pipelines:
+        message = f"model must be a name that jobs show, perhaps with one of the pipelines {', '.join(names.pipelines)}"
         raise InvalidRequestError(f"{message}, got {shown(model)}", field="model")
     return family, pipeline or None
 

@@ -21,7 +21,7 @@ from ray.serve.exceptions import RayServeException
 
 from deployments.api.cluster_drain import ClusterDrain
 from deployments.autoscaling.live_work import LiveWork
-from deployments.config.defaults import API, DEFAULTS, DISPATCHER, MODERATOR, SHARED
+from deployments.config.defaults import API, DISPATCHER, MODERATOR, SHARED, default_options
 from deployments.config.settings import ApiArgs
 from deployments.dispatcher.dispatcher import Dispatcher
 from deployments.head.cluster import Cluster
@@ -58,8 +58,8 @@ class ServeStandIn(Cluster):
         """Return a deployment. A new one has no process yet, and the limits that the product gives to Serve."""
         key = f"{application}.{name}"
         if key not in self.deployments:
-            ongoing = ongoing or DEFAULTS[name]["max_ongoing_requests"]
-            new = Deployment(name, ongoing=ongoing, queued=DEFAULTS[name]["max_queued_requests"], on_the_way=self._delay)
+            ongoing = ongoing or default_options(name)["max_ongoing_requests"]
+            new = Deployment(name, ongoing=ongoing, queued=default_options(name)["max_queued_requests"], on_the_way=self._delay)
             self.deployments.setdefault(key, new)
         return self.deployments[key]
 

@@ -288,7 +288,7 @@ def unused_gpu_warnings(config: "ServeConfig", families: "Sequence[Family]") -> 
     Light stages are meant to run without a GPU, and models on other servers need none.
     """
     from aiprod.capacity.memory.placed_stages import find_placed_stages
-    from aiprod_components.stage_table import STAGES
+    from aiprod_components.stage_table import pool_of
     from aiprod_components.stages import stages_of
     from deployments.machine import has_gpu
 
@@ -296,7 +296,7 @@ def unused_gpu_warnings(config: "ServeConfig", families: "Sequence[Family]") -> 
         return
     placed = {(each.family, each.stage) for each in find_placed_stages(config, families)}
     for family in families:
-        heavy = [stage for stage in stages_of(family) if not STAGES[stage].is_light and stage not in family.missing_weights]
+        heavy = [stage for stage in stages_of(family) if not pool_of(stage).is_light and stage not in family.missing_weights]
         if family.architecture.outline is not None and (left := [stage for stage in heavy if (family.name, stage) not in placed]):
             which = "every stage" if left == heavy else ", ".join(left)
             command = f"aiprod serve --model {family.name}{'' if family.name == 'miniature' else ' --weights FOLDER'}"

@@ -12,7 +12,7 @@ from aiprod.kubernetes.overlay.weights import catalogue_name, hub_names, local_p
 from aiprod_components.errors import CheckpointError, ConfigError
 from aiprod_components.families.base import Family
 from aiprod_components.hub.catalogue import download_of
-from aiprod_components.stage_table import STAGES
+from aiprod_components.stage_table import pool_of
 from aiprod_components.stages import stages_of
 from deployments.addresses import is_local_host
 from deployments.config.defaults import DISPATCHER, INGRESS
@@ -265,7 +265,7 @@ def _forgotten_stages(
         placed = {each.name for each in application.deployments}
         placed.update(application.args.shared_stages or (), family.missing_weights)
         for stage in stages_of(family):
-            if stage not in placed and not STAGES[stage].is_light:
+            if stage not in placed and not pool_of(stage).is_light:
                 problem = f"{family.name}.{stage} has no deployment, and so no GPU and no pool"
                 yield f"{problem}; add one, or let `aiprod k8s init` plan for this model"
 

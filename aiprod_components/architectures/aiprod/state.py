@@ -13,8 +13,9 @@ from torch import Tensor
 from aiprod_components.calls import AudioPin, Denoise, DenoiseAudio, Guide, LoraUse, Pass, Pin, Refine, Sampling
 from aiprod_components.diffusion.conditioning import Conditioning, GuideTokens, add_noise, guide_tokens, join_guides, pin_latents
 from aiprod_components.diffusion.noise import draw_noise
+from aiprod_components.diffusion.plugin_sampling import start_sampler
 from aiprod_components.diffusion.positions import guide_positions
-from aiprod_components.diffusion.samplers import SAMPLERS, Memory, Step
+from aiprod_components.diffusion.samplers import Memory, Step
 from aiprod_components.models.configs import AudioStreamConfig
 from aiprod_components.stages.block_cache import BlockResiduals
 from aiprod_components.tensors import AudioLatents, Latents, PromptEmbeds
@@ -54,7 +55,7 @@ class Stream:
             return draw_noise(tuple(self.x.shape), seed=sampling.seed, purpose=f"{self.purpose} step {step}").to(self.x.device)
 
         sigma, next_sigma = self.levels(step), self.levels(step + 1)
-        return SAMPLERS[sampling.sampler](self.x, sigma=sigma, next_sigma=next_sigma, memory=self.memory, draw_noise=fresh_noise)
+        return start_sampler(sampling.sampler, self.x, sigma=sigma, next_sigma=next_sigma, memory=self.memory, draw_noise=fresh_noise)
 
 
 @dataclass(frozen=True)

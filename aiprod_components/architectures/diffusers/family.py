@@ -121,7 +121,6 @@ class DiffusersFamily(FolderFamily):
     kind: ModelKind
     parts: Mapping[str, Part]
     boundary: float | None = None  # the noise level between two transformers, of which the folder may leave one out
-    own_shift: float | None = None  # in the scheduler's config
     blocks: int = 0  # `num_layers` of the first transformer, which tells the sizes of Wan apart
     heads: int = 0  # the max number of ranks that divides `num_attention_heads` of all transformers; 0 if the configs do not say
     sparse: SparseConfig | None = None  # the attention of those transformers whose weights have its layers

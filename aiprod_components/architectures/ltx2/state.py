@@ -22,7 +22,8 @@ from torch import Tensor
 
 from aiprod_components.architectures.ltx2.latents import Normalization, audio_tokens_of, tokens_of
 from aiprod_components.calls import AudioPin, Denoise, DenoiseAudio, Guide, LoraUse, Pass, Refine, Sampling
-from aiprod_components.diffusion.samplers import SAMPLERS, STOCHASTIC, Memory, Query, Step, advance
+from aiprod_components.diffusion.plugin_sampling import adds_noise, start_sampler
+from aiprod_components.diffusion.samplers import Memory, Query, Step, advance
 from aiprod_components.stages.block_cache import BlockResiduals
 from aiprod_components.tensors import AudioLatents, Latents, PromptEmbeds
 from aiprod_components.values import LatentGrid, VideoShape
@@ -59,13 +60,14 @@ class Stream:
         sigma, next_sigma = (torch.tensor(level, device=self.x.device) for level in sampling.sigmas[done : done + 2])
         # A stochastic sampler adds fresh noise, which pinned tokens must not get in full. `free` is each token's
         # unpinned fraction.
-        if pinned is not None and sampling.sampler in STOCHASTIC:
+        if pinned is not None and adds_noise(sampling.sampler):
             return self._step_by_token(sampling, sigma, next_sigma, free=1 - pinned.strength, generator=generator)
         return self._step(sampling, sigma, next_sigma, generator=generator)
 
     def _step(self, sampling: Sampling, sigma: Tensor, following: Tensor, *, generator: torch.Generator) -> Step:
         """Start a sampler step from the noise level `sigma` to the noise level `following`."""
-        return SAMPLERS[sampling.sampler](
+        return start_sampler(
+            sampling.sampler,
             self.x,
             sigma=sigma,
             next_sigma=following,

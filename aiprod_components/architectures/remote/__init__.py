@@ -14,7 +14,7 @@ ARCHITECTURE = Architecture[Family](
     # A model is remote if its config has any of the remote options, such as `url`.
     recognizes=lambda args: not args.keys().isdisjoint(RemoteOptions.names()),
     options=RemoteOptions,
-    common_args=("prompt_enhancer",),
+    common_args=("prompt_enhancer", "plugins"),
     # The error for a config that mixes remote options with those of a local model.
     unknown_arg_error="{option} is for models that are served here, and {claimed} for one on another server; leave one of them out",
     make=Lazy(f"{__name__}.family:make"),

@@ -82,7 +82,7 @@ class RemoteFamily(Family):
         """Hash what the config says of the model. Its weights are unknown, so no job gets the result of another."""
         model = {"name": self.name, "engine": self.engine.title, "model": self.options.model, "servers": self.servers}
         rules = self.dialect.model_dump(exclude_defaults=True)
-        return fingerprint_of(model | rules, ())
+        return fingerprint_of(model | rules | ({"plugins": self.hash_helpers()} if self.plugins else {}), ())
 
 
 def make(name: str, weights: None, options: RemoteOptions) -> Family:

@@ -14,6 +14,7 @@ from aiprod_components.pipelines.features.drafts import FIRST_FRAME_STEP
 from aiprod_components.pipelines.request.field_types import FirstFrame
 from aiprod_components.pipelines.request.mixins import FromImage, Prompted, WithCamera, WithFormat
 from aiprod_components.pipelines.request.video_request import VideoRequest
+from aiprod_components.pipelines.with_plugins import WithPlugins
 from aiprod_components.plan import Plan, begin_with
 from aiprod_components.values import InputImage
 
@@ -22,13 +23,19 @@ PLACEHOLDER_IMAGE = InputImage(b"made by " + FIELD.encode())  # stands in for th
 
 
 @listing_loras_once()  # planning often needs a family's list of LoRAs, and each listing checks every file
-def plan_video(request: VideoRequest, *, family: Family, families: Mapping[str, Family]) -> Plan:
+def plan_video(request: VideoRequest, *, family: Family, families: Mapping[str, Family], with_plugin_stages: bool = True) -> Plan:
     """Plan a request. If it has `first_frame_model`, that model must be among the served `families`.
 
     Raises InvalidRequestError if either model cannot do its part.
     """
+
+    def plan(request: VideoRequest) -> Plan:
+        if with_plugin_stages and isinstance(request, WithPlugins):
+            return request.plan(family, families)
+        return request.plan_without_plugin_stages(family)
+
     if not isinstance(request, FromImage) or (name := request.first_frame_model) is None:
-        return request.plan(family)
+        return plan(request)
     if request.image is not None:
         raise InvalidRequestError(f"{FIELD} makes the image that is given already; leave one of them out", field=FIELD)
     if name not in families:
@@ -36,9 +43,9 @@ def plan_video(request: VideoRequest, *, family: Family, families: Mapping[str, 
     if not can_generate_images(families[name]):
         raise InvalidRequestError(f"{FIELD} {name} makes no images from text alone; name another model", field=FIELD)
     # Plan the video as if the placeholder were an uploaded image. `begin_with` below replaces it with the image model's result.
-    video_plan = request.model_copy(update={FIELD: None, "image": FirstFrame(picture=PLACEHOLDER_IMAGE)}).plan(family)
+    video_plan = plan(request.model_copy(update={FIELD: None, "image": FirstFrame(picture=PLACEHOLDER_IMAGE)}))
     try:
-        image_plan = _image_request(request, families[name]).plan(families[name])
+        image_plan = _image_request(request, families[name]).plan_without_plugin_stages(families[name])
     except InvalidRequestError as error:
         # LoraChangingError means that a LoRA's file is still being copied. Keep that class, because jobs wait on this error.
         error_class = LoraChangingError if isinstance(error, LoraChangingError) else InvalidRequestError

@@ -8,16 +8,34 @@ from pydantic import Field
 
 from aiprod_components.calls import EVALUATIONS_PER_STEP, Guidance, Projection, Sampling
 from aiprod_components.calls.sampling import DIRECTIONS
+from aiprod_components.declarations import load_code
 from aiprod_components.diffusion.schedulers import SCHEDULERS, check_sigmas
-from aiprod_components.errors import InvalidRequestError, Subcode
+from aiprod_components.errors import InvalidRequestError, PluginError, Subcode
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines.request.field_types import AudioGuidance, OneOf, ProjectedGuidance, SkipGuidance
 from aiprod_components.pipelines.request.mixins import Chunked, Prompted
 from aiprod_components.pipelines.request.video_request import check_interval, check_steps, check_text, warn_of_untrained_levels
+from aiprod_components.plugins import blaming
+from aiprod_components.plugins.entry_points import load_plugin
 from aiprod_components.values import VideoShape
 
 # Samplers compute in float32. There, this noise level and all higher ones round to 1, which is pure noise.
 ROUNDS_TO_ONE = 1 - 2**-25
+
+
+def noise_levels(scheduler: str, steps: int, *, shift: float, family: Family) -> tuple[float, ...]:
+    """Return the noise levels of a built-in scheduler, or of a plugin's. Raises PluginError if a plugin's are invalid."""
+    if (plugin := family.plugins.owner_of("scheduler", scheduler)) is None:
+        return SCHEDULERS[scheduler](steps, shift=shift)
+    title = f"scheduler {scheduler} of plugin {plugin}"
+    with blaming(title):
+        sigmas = tuple(map(float, load_code(load_plugin(plugin).schedulers[scheduler])(steps, shift=shift)))
+    try:
+        if len(sigmas) != steps + 1:
+            raise InvalidRequestError(f"{steps} steps need {steps + 1}, got {len(sigmas)}")
+        return check_sigmas(sigmas)
+    except InvalidRequestError as error:
+        raise PluginError(f"{title} gave invalid noise levels: {error.problem}", field="scheduler", hint="take another") from error
 
 
 class GuidedRequest(Prompted, frozen=True):
@@ -85,7 +103,10 @@ class GuidedRequest(Prompted, frozen=True):
 
     def _check_guidance_is_used(self) -> None:
         """Raises InvalidRequestError for fields that have no effect without guidance, rather than ignoring them."""
+        if self._guider is not None and self.projected_guidance is not None:
+            raise InvalidRequestError("guider and projected_guidance both replace the guidance; leave one of them out", field="guider")
         unguided = {
+            "guider": self._guider is not None and self.guidance_scale == 1,
             "negative_prompt": bool(self.negative_prompt) and self.effective_negative_prompt is None,
             "projected_guidance": self.projected_guidance is not None and self.guidance_scale == 1,
             "guidance_rescale": self.guidance_rescale > 0 and self.guidance.is_none,
@@ -93,6 +114,11 @@ class GuidedRequest(Prompted, frozen=True):
         }
         if field := next((field for field, is_idle in unguided.items() if is_idle), None):
             raise InvalidRequestError(f"{field} needs guidance, and guidance_scale is 1; raise it or leave {field} out", field=field)
+
+    @property
+    def _guider(self) -> str | None:
+        """The field `guider`, which only a model with a plugin's guiders has."""
+        return getattr(self, "guider", None)
 
     @property
     def guidance(self) -> Guidance:
@@ -118,7 +144,7 @@ class GuidedRequest(Prompted, frozen=True):
         def sampling(video: VideoShape, seed: int) -> Sampling:
             fixed = family.sampling.draft_shift if is_draft else None
             shift = family.sampling.shift.at(family.grid.tokens_of(video)) if fixed is None else fixed
-            sigmas = self.sigmas or SCHEDULERS[self.scheduler](self.num_inference_steps, shift=shift)
+            sigmas = self.sigmas or noise_levels(self.scheduler, self.num_inference_steps, shift=shift, family=family)
             is_chosen = self.sigmas is None and self.scheduler != family.sampling.scheduler  # the default goes with every offered size
             if is_chosen and len(sigmas) > 2 and sigmas[-2] >= ROUNDS_TO_ONE:
                 raise InvalidRequestError(
@@ -126,7 +152,8 @@ class GuidedRequest(Prompted, frozen=True):
                     "take stretched_flow, or a smaller or shorter video",
                     field="scheduler",
                 )
-            return Sampling(sigmas, self.guidance, seed, self.sampler, audio)
+            guidance = replace(self.guidance, guider=self._guider and family.plugins.qualified("guider", self._guider))
+            return Sampling(sigmas, guidance, seed, family.plugins.qualified("sampler", self.sampler), audio)
 
         return sampling
 

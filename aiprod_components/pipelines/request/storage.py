@@ -1,20 +1,26 @@
 """Serialize requests to JSON for the job database, with their uploads stored separately, and load them again."""
 
+import json
 from collections.abc import Callable
 from functools import cache
 from typing import Any
 
 from pydantic import BaseModel, TypeAdapter
 
-from aiprod_components.errors import UnknownModelError, shown
+from aiprod_components.errors import PluginMissingError, UnknownModelError, shown
 from aiprod_components.families.base import NO_ACCELERATION, Family
-from aiprod_components.pipelines import PIPELINES, with_defaults
+from aiprod_components.pipelines import PIPELINES, request_classes, with_defaults
+from aiprod_components.pipelines.composed import Composed
 from aiprod_components.pipelines.request.video_request import VideoRequest
+from aiprod_components.pipelines.with_plugins import CHOICES, WithPlugins
 from aiprod_components.values import Footage, InputAudio, InputImage
 
 # The JSON key that marks each type of upload. For example, an image is stored as
 # {"picture": its SHA-256, "known": its measured properties}.
 MEDIA: dict[str, type[InputImage | Footage | InputAudio]] = {"picture": InputImage, "footage": Footage, "sound": InputAudio}
+# The JSON key for the plugins that a request uses. It maps each plugin's name to its fields. These are JSON in a string,
+# so that no value of a plugin is mistaken for an upload.
+PLUGINS = "plugins"
 # Fields that a stored job may hold although its pipeline does not have them, as when an older server has stored the job.
 # Loading drops such a field. Any other field that the pipeline lacks is an error.
 IGNORED_IF_INAPPLICABLE = (
@@ -44,23 +50,47 @@ def dump_request(request: VideoRequest) -> tuple[dict[str, Any], dict[str, bytes
     for name, field in type(request).model_fields.items():
         if name in STORED_IF_USED and getattr(request, name) == field.default:
             del record[name]
+    if isinstance(request, WithPlugins):
+        record = _with_plugins_apart(record, request)
     return record, media
+
+
+def _with_plugins_apart(record: dict[str, Any], request: WithPlugins) -> dict[str, Any]:
+    """Move the plugins' fields under the key PLUGINS. A request that uses no plugin is stored as if the model had none."""
+    built_in = PIPELINES.get(request.pipeline, Composed).model_fields
+    own = {name: value for name, value in record.items() if name in built_in or (name in CHOICES and value is not None)}
+    used = {use.name: request.fields_of(use).model_dump_json() for use in request.used_plugins()}
+    return own | ({PLUGINS: used} if used else {})
+
+
+def _plugin_fields(record: dict[str, Any], family: Family) -> dict[str, Any]:
+    """Return the values of the plugins' fields. Raises PluginMissingError if the family lacks a plugin that the request uses."""
+    fields: dict[str, Any] = {}
+    for plugin, stored in record.get(PLUGINS, {}).items():
+        if plugin not in family.plugins.names:
+            problem = f"this request uses the plugin {plugin}, and {family.name} is served without it"
+            raise PluginMissingError(problem, field="model", hint="have the operator name it in the model's `plugins`")
+        fields |= json.loads(stored)
+    return fields
 
 
 def load_request(record: dict[str, Any], *, media: Callable[[str], bytes], family: Family) -> VideoRequest:
     """Load what `dump_request` returned. `media` returns an upload's bytes by their SHA-256.
 
     Fields that the record lacks get the family's defaults. Raises UnknownModelError or InvalidRequestError if the
-    pipeline or a field no longer exists, and whatever `media` raises.
+    pipeline, a plugin or a field no longer exists, and whatever `media` raises.
     """
+    of_plugins = _plugin_fields(record, family)
+    classes = request_classes(family)
     name = record.get("pipeline")
-    if name not in PIPELINES:
-        raise UnknownModelError(f"pipeline {shown(name)} is unknown; the pipelines are {', '.join(PIPELINES)}", field="pipeline")
+    if name not in classes:
+        raise UnknownModelError(f"pipeline {shown(name)} is unknown; the pipelines are {', '.join(classes)}", field="pipeline")
     # Three missing fields do not get the family's defaults. A job without `camera` was made without camera LoRAs, and
     # its extensions must be too. A job without `acceleration` is exact. `keep_sound` is stored only if it is true.
-    pipeline_fields = PIPELINES[name].model_fields
+    pipeline_fields = classes[name].model_fields
     keep_sound_off = {"keep_sound": False} if "keep_sound" in pipeline_fields else {}
-    fields = {"camera": "none", "acceleration": NO_ACCELERATION, **keep_sound_off, **_load(record, media)}
+    fields = {"camera": "none", "acceleration": NO_ACCELERATION, **keep_sound_off, **_load(record, media), **of_plugins}
+    fields.pop(PLUGINS, None)
     applicable = {field: value for field, value in fields.items() if field in pipeline_fields or field not in IGNORED_IF_INAPPLICABLE}
     return with_defaults(name, applicable, family=family)
 

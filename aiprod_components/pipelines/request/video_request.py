@@ -124,6 +124,10 @@ class VideoRequest(BaseModel, frozen=True):
         self.record(steps, family)
         return steps.build()
 
+    def plan_without_plugin_stages(self, family: Family) -> Plan:
+        """Plan the request as a part of another request, whose own result is what the stages of plugins change."""
+        return self.plan(family)
+
     def lengths(self, family: Family) -> range:
         """The numbers of frames that a video of this frame rate can have."""
         minimum = family.limits.min_frames

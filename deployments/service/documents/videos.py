@@ -180,7 +180,7 @@ class DeletedVideo(TypedDict):
 
 def describe_request(request: VideoRequest, plan: Plan, *, warnings: Sequence[str] = ()) -> Requested:
     is_draft = isinstance(request, WithDraft) and request.draft
-    video = draft_shape(plan) if is_draft else request.finished_video
+    video = plan.shape or (draft_shape(plan) if is_draft else request.finished_video)
     return {
         "prompt": request.prompts[-1] if isinstance(request, Chunked) and request.extends else request.prompt,
         "seconds": _length(video),

@@ -26,6 +26,7 @@ class ModelNames:
     ) -> None:
         served_names = [*families, *unavailable]
         self._own = served_names  # the models' own names, without aliases
+        self.pipelines = list(dict.fromkeys([*PIPELINES, *(name for each in families.values() for name in each.plugins.pipeline_names)]))
         # Pairs of (a name that clients may use, the served name that it means).
         named = [(name, name) for name in served_names]
         named += aliases.items()
@@ -48,7 +49,7 @@ class ModelNames:
         name, _, last = model.rpartition("/")
         if name in self._own:
             return model
-        if last in PIPELINES and (served := self._find(name)):
+        if last in self.pipelines and (served := self._find(name)):
             return f"{served.partition('/')[0]}/{last}"
         return self._find(model) or model
 

@@ -31,15 +31,15 @@ from pydantic import (
 )
 from pydantic.fields import FieldInfo
 
-from aiprod_components.errors import InvalidRequestError, Subcode, UnavailableError, UnknownModelError, shown
+from aiprod_components.errors import ConfigError, InvalidRequestError, Subcode, UnavailableError, UnknownModelError, shown
 from aiprod_components.families.base import Family, listing_loras_once
 from aiprod_components.pipelines import (
-    PIPELINES,
     choose_pipeline,
     defaults_of,
     fields_of,
     parse_request,
     pipelines_of,
+    request_classes,
     warn_of_guessed_settings,
 )
 from aiprod_components.pipelines.features.first_frame import can_generate_images, plan_video
@@ -78,7 +78,8 @@ from deployments.service.parsing.media_fit import (
     with_keyframe_last,
 )
 from deployments.service.parsing.model_names import ModelNames
-from deployments.service.parsing.other_clients import errors_as_sent, list_references, translate, translate_for
+from deployments.service.parsing.other_clients import FIELDS as OTHER_FIELDS
+from deployments.service.parsing.other_clients import TURNED_OFF, errors_as_sent, list_references, translate, translate_for
 from deployments.service.parsing.shapes import Change, Shape, split_shape
 from deployments.service.parsing.uploads import MEDIA, MEDIA_NAMES, Uploads, unwrap_media
 
@@ -216,6 +217,23 @@ def client_names(renamed: Mapping[str, str] = RENAMED) -> Iterator[None]:
         raise type(error)(problem, field=name, hint=error.hint, subcode=error.subcode) from error
 
 
+def check_plugin_fields(family: Family) -> None:
+    """Raise ConfigError for a plugin's field whose name means something else in a request's body."""
+    taken = {
+        *VideoFields.model_fields,
+        *MEDIA_NAMES,
+        *RENAMED.values(),
+        *PART_OF.values(),
+        "aspect_ratio",
+        "resolution",
+        *OTHER_FIELDS,
+        *TURNED_OFF,
+    }
+    for use in family.plugins:
+        if clash := next((name for name in use.fields_model.model_fields if name in taken), None):
+            raise ConfigError(f"plugin {use.name}: the API has a field {clash} already", hint=f"call it {use.name}_{clash}, for example")
+
+
 def body_model(family: Family, pipeline: str) -> type[VideoFields]:
     """Make the model that validates a pipeline's request bodies: its fields under the client's names, with the family's defaults."""
     defaults = defaults_of(family, pipeline)
@@ -224,7 +242,11 @@ def body_model(family: Family, pipeline: str) -> type[VideoFields]:
     fields = {RENAMED.get(name, name): _with_default(info, defaults.get(name, info.default)) for name, info in own.items()}
     for name in MEDIA:
         if name in known:
-            fields |= {field: kind for field, kind in MEDIA[name].items() if field not in PIPELINES[pipeline].unsupported_fields(family)}
+            fields |= {
+                field: kind
+                for field, kind in MEDIA[name].items()
+                if field not in request_classes(family)[pipeline].unsupported_fields(family)
+            }
     for name, maximum in family.max_references.items():
         if name in fields:
             fields[name] = Annotated[fields[name], Field(max_length=maximum)]
@@ -259,6 +281,8 @@ class RequestReader:
         default: str | None = None,
         aliases: Mapping[str, str] | None = None,
     ) -> None:
+        for family in families.values():
+            check_plugin_fields(family)
         self.families = families
         self.load_errors = load_errors or {}
         self._default = default or next(iter(families), "")
@@ -293,7 +317,7 @@ class RequestReader:
     def _schema_of(self, key: Offer) -> dict[str, Any]:
         if key not in self._schemas:
             name, pipeline = key
-            schema = _schema(self._model_of(key), self.families[name], pipeline=PIPELINES[pipeline])
+            schema = _schema(self._model_of(key), self.families[name], pipeline=request_classes(self.families[name])[pipeline])
             if others := [other for other, family in self.families.items() if other != name and can_generate_images(family)]:
                 _offer(others, schema["properties"].get("first_frame_model", {}))
             self._schemas[key] = schema
@@ -369,7 +393,7 @@ class RequestReader:
             fields=fields.keys() | body.files.keys(),
             families=self.families,
         )
-        PIPELINES[pipeline].check_family(family)
+        request_classes(family)[pipeline].check_family(family)
         return family, pipeline
 
     def find_family(self, model: str) -> Family:
@@ -402,7 +426,7 @@ class RequestReader:
 
 def _absent_fields(family: Family, pipeline: str) -> dict[str, str]:
     """Return the fields that a model has no use for, by the client's names, with the way out."""
-    absent = PIPELINES[pipeline].unsupported_fields(family)
+    absent = request_classes(family)[pipeline].unsupported_fields(family)
     return {name: way_out for own, way_out in absent.items() for name in MEDIA.get(own, [RENAMED.get(own, own)])}
 
 

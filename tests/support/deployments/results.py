@@ -36,7 +36,9 @@ class Jobs:
 
     def claim(self, weights="old"):
         job = self.storage.jobs.claim("tester", 60, ["miniature"])
-        results = plan_job(job, Weights(weights), args=self.args, families={"miniature": FAMILY}, storage=self.storage)
+        results = plan_job(job, args=self.args, families={"miniature": FAMILY}, storage=self.storage).results(
+            Weights(weights), args=self.args, storage=self.storage
+        )
         results.found = results.find(is_repeated=job.attempt > 1)
         return results
 

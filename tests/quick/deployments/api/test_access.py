@@ -153,7 +153,12 @@ def test_the_result_of_one_tenant_answers_no_other_s_request(make_api: MakeApi) 
     api = make_api(keys=True)
     for tenant in ("alice", "bob"):
         api.client(api.key(tenant)).post("/v1/videos", json=SMALL)
-    planned = [plan_job(api.claim(), Weights("f"), args=api.args, families=READER.families, storage=api.storage) for _ in range(2)]
+    planned = [
+        plan_job(api.claim(), args=api.args, families=READER.families, storage=api.storage).results(
+            Weights("f"), args=api.args, storage=api.storage
+        )
+        for _ in range(2)
+    ]
     for one, other in zip(*(results.keys.values() for results in planned), strict=True):
         assert one.identity == other.identity and one.scope != other.scope
 
@@ -162,5 +167,10 @@ def test_tenants_that_share_prompts_share_nothing_that_was_made_from_an_upload(m
     api = make_api(keys=True, cache={"share_prompts": True})
     for tenant in ("alice", "bob"):
         api.client(api.key(tenant)).post("/v1/videos", json={**SMALL, "input_reference": image_url(picture())})
-    one, other = (plan_job(api.claim(), Weights("f"), args=api.args, families=READER.families, storage=api.storage) for _ in range(2))
+    one, other = (
+        plan_job(api.claim(), args=api.args, families=READER.families, storage=api.storage).results(
+            Weights("f"), args=api.args, storage=api.storage
+        )
+        for _ in range(2)
+    )
     assert [step for step, key in one.keys.items() if key == other.keys[step]] == ["prompt"]

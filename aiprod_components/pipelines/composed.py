@@ -1,0 +1,131 @@
+"""Plan a plugin's pipeline: a function that chains whole videos of the served models, and the plugin's stages.
+
+The function gets a `Graph`. Each of the graph's methods adds steps to one plan, and returns a `Clip` that stands for their result.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from typing import Any, ClassVar
+
+from pydantic import BaseModel
+
+from aiprod_components.errors import InvalidRequestError, PluginError
+from aiprod_components.families.base import Family
+from aiprod_components.pipelines.features.plugin_stages import StageUse, with_stage
+from aiprod_components.pipelines.request.mixins import AsMp4
+from aiprod_components.pipelines.request.video_request import VideoRequest
+from aiprod_components.plan import OtherFamily, Plan, PlanBuilder, Step, begin_with
+from aiprod_components.values import Footage, FootageShape, InputImage, Upload, VideoShape
+
+
+@dataclass(frozen=True)
+class Clip:
+    """A video or an image that the job will make. `shape` is its size, length and frame rate."""
+
+    shape: VideoShape
+    _plan: Plan
+
+
+class Graph:
+    """What a plugin's pipeline knows of a request, and the means to plan it. Nothing is computed yet.
+
+    Attributes:
+      model: The name of the model that the request is for.
+      prompt: The request's prompt.
+      seed: Its seed.
+      video: The shape that it asks for.
+      fields: The plugin's request fields.
+    """
+
+    def __init__(self, request: VideoRequest, fields: BaseModel, *, family: Family, families: Mapping[str, Family]) -> None:
+        self.model = family.name
+        self.prompt = request.prompt
+        self.seed = request.seed
+        self.video = request.video
+        self.fields: Any = fields
+        self._request = request
+        self._family = family
+        self._families = {**families, family.name: family}
+
+    def generate(self, model: str, prompt: str, **settings: Any) -> Clip:
+        """Let a served model make a video. `model` is MODEL or MODEL/PIPELINE.
+
+        `settings` are the fields of a request, such as `size="64x64"`, `num_frames` and `fps`. The seed is by default this request's.
+        `input_reference` and `reference_video` take an earlier clip. A size or length that the model cannot make becomes the nearest.
+        """
+        from aiprod_components.pipelines import parse_request  # that package imports this module
+
+        name, _, pipeline = model.partition("/")
+        if name not in self._families:
+            problem = f"pipeline {self._request.pipeline} needs the model {name}, and the models are {', '.join(self._families)}"
+            raise InvalidRequestError(problem, field="pipeline", hint="have the operator serve it too")
+        family = self._families[name]
+        fields, sources = _request_fields(settings)
+        fields = {"prompt": prompt, "seed": self.seed, **fields, **({"pipeline": pipeline} if pipeline else {})}
+        request = parse_request(fields, family=family).fitted(family)
+        plan = request.plan_without_plugin_stages(family)
+        for upload, (field, clip) in sources.items():
+            plan = begin_with(plan, clip._plan, name=field, instead_of=upload)
+        return Clip(request.finished_video, self._as_own(plan))
+
+    def run(self, stage: str, clip: Clip, **fields: Any) -> Clip:
+        """Let a plugin's stage change a clip, whatever its `when` says. `fields` replace those of the request."""
+        plugins = self._family.plugins
+        if stage not in plugins.stage_names:
+            raise PluginError(f"pipeline {self._request.pipeline} runs the stage {stage!r}, which no plugin of {self.model} has")
+        use, declared = plugins.find_stage(stage)
+        given = {name: getattr(self._request, name) for name in use.fields_model.model_fields} | fields
+        plan = with_stage(clip._plan, StageUse(use.name, declared, use.fields_model.model_validate(given), self.prompt, self.seed))
+        return Clip(plan.shape or clip.shape, plan)
+
+    def _as_own(self, plan: Plan) -> Plan:
+        """Return another family's plan as a plan of the request's family, which names the other family in its steps."""
+
+        def moved(step: Step) -> Step:
+            family = step.other or OtherFamily(plan.family, plan.grid)
+            return replace(step, other=None if family.name == self.model else family)
+
+        return Plan(self.model, self._request.pipeline, self._family.grid, tuple(map(moved, plan.steps)))
+
+
+def plan_of(clip: Clip) -> Plan:
+    """Return the plan that makes a clip."""
+    return replace(clip._plan, shape=clip.shape)
+
+
+def _request_fields(settings: Mapping[str, Any]) -> tuple[dict[str, Any], dict[Upload, tuple[str, Clip]]]:
+    """Return settings under the names that a pipeline's request has for them.
+
+    Each clip becomes a placeholder for an upload. The second result has the setting and the clip that each placeholder stands for.
+    """
+    fields = dict(settings)
+    sources: dict[Upload, tuple[str, Clip]] = {}
+    if "size" in fields:
+        fields["width"], fields["height"] = map(int, fields.pop("size").split("x"))
+    if "fps" in fields:
+        fields["frame_rate"] = fields.pop("fps")
+    if (clip := fields.pop("input_reference", None)) is not None:
+        if clip.shape.num_frames > 1:
+            raise PluginError(f"input_reference must be a clip of one frame, got {clip.shape.num_frames}", hint="make it with num_frames=1")
+        image = InputImage(b"made for input_reference", clip.shape.width / clip.shape.height)
+        sources[image] = "input_reference", clip
+        fields["image"] = {"picture": image}
+    if (clip := fields.pop("reference_video", None)) is not None:
+        shape = clip.shape
+        footage = Footage(b"made for reference_video", FootageShape(shape.width, shape.height, shape.seconds, shape.frame_rate))
+        sources[footage] = "reference_video", clip
+        fields = {"num_frames": shape.num_frames, "frame_rate": shape.frame_rate, **fields, "reference_video": {"footage": footage}}
+    return fields, sources
+
+
+class Composed(AsMp4, frozen=True):
+    """The request of a plugin's pipeline. `with_plugins.py` makes a subclass for each, and plans it."""
+
+    refines: ClassVar[bool] = False
+
+    @classmethod
+    def family_error(cls, family: Family) -> InvalidRequestError | None:
+        return None  # only the families of its plugin have this class
+
+    def record(self, steps: PlanBuilder, family: Family) -> None:
+        raise InvalidRequestError(f"pipeline {self.pipeline} is a plugin's, and cannot be a part of another", field="pipeline")

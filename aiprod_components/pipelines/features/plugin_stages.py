@@ -1,0 +1,120 @@
+"""Add a plugin's stage to the end of a plan.
+
+- A stage on latents runs before the VAE decoder, once for each chunk of a long video.
+- A stage on frames runs after it. The decoder then returns raw frames, and the last such stage encodes the file.
+- A stage on the file runs last.
+"""
+
+from dataclasses import dataclass, replace
+from typing import Any, cast
+
+from pydantic import BaseModel
+
+from aiprod_components.calls import DecodeVideo
+from aiprod_components.calls.decoding import RAW_FRAMES
+from aiprod_components.calls.plugin_stages import RunPluginStage
+from aiprod_components.declarations import FRAMES, LATENTS, Stage
+from aiprod_components.errors import InvalidRequestError, PluginError
+from aiprod_components.plan import Call, Plan, Ref, Step, steps_needed
+from aiprod_components.plugins import blaming
+from aiprod_components.values import VideoShape
+
+MAX_RAW_BYTES = 4_000_000_000  # max size of the raw frames that pass between two stages, through the object store
+MAX_SIDE = 8192  # of a frame that the encoders take
+
+
+@dataclass(frozen=True)
+class StageUse:
+    """A plugin's stage, with what it learns of one request."""
+
+    plugin: str
+    stage: Stage
+    fields: BaseModel
+    prompt: str
+    seed: int
+
+    @property
+    def title(self) -> str:
+        return f"stage {self.stage.name} of plugin {self.plugin}"
+
+    @property
+    def is_wanted(self) -> bool:
+        with blaming(f"`when` of {self.title}"):
+            return bool(self.stage.when(self.fields))
+
+    def call(self, source: Ref[Any], given: VideoShape) -> RunPluginStage:
+        """Return the call that changes `source`, a video of the shape `given`."""
+        stage = self.stage
+        with blaming(f"`shape` of {self.title}"):
+            video = stage.shape(given, self.fields)
+            counts = (video.num_frames, video.height, video.width)
+            is_valid = all(isinstance(count, int) and count > 0 for count in counts) and video.frame_rate > 0
+        if not is_valid:
+            raise PluginError(f"`shape` of {self.title} is {video}", hint="it must have whole frames and pixels, and a frame rate above 0")
+        fields = self.fields.model_dump_json()
+        return RunPluginStage(stage.name, stage.takes, stage.cost, source, given, video, fields, self.prompt, self.seed)
+
+
+def with_stage(plan: Plan, use: StageUse) -> Plan:
+    """Return the plan with a plugin's stage added. Raises InvalidRequestError if the plan's result does not suit the stage."""
+    *earlier, last = plan.steps
+    taken = {step.name for step in plan.steps}
+
+    def unused(name: str) -> str:
+        free = next(each for each in (name, *(f"{name}_{number}" for number in range(2, len(taken) + 3))) if each not in taken)
+        taken.add(free)
+        return free
+
+    call = last.call
+    if use.stage.takes == LATENTS:
+        if not isinstance(call, DecodeVideo) or last.other is not None:
+            raise _unsuited(use, plan)
+        calls = {step.name: step.call for step in earlier}
+        clips = cast("tuple[Ref[Any], ...]", call.clips)
+        shapes = [call.video] if len(clips) == 1 else [_shape_of(calls[clip.step]) for clip in clips]
+        changed = [Step(unused(use.stage.name), use.call(clip, shape)) for clip, shape in zip(clips, shapes, strict=True)]
+        # Chunks that the VAE has decoded already do not show the change, so all are decoded again.
+        decode = replace(call, clips=tuple(Ref[Any](step.name) for step in changed), decoded=(), decoded_frames=0)
+        return steps_needed(replace(plan, steps=(*earlier, *changed, replace(last, call=decode))))
+    added = use.call(Ref(last.name), _shape_of(call))
+    if use.stage.takes == FRAMES:
+        raw, encoding = _without_encoding(call, use, plan)
+        added = replace(added, encoding=replace(encoding, video=added.video))
+        _check_frames(added, use, container=encoding.container)
+        last = replace(last, call=raw)
+    return replace(plan, steps=(*earlier, last, Step(unused(use.stage.name), added)), shape=added.video)
+
+
+def _shape_of(call: Call[Any]) -> VideoShape:
+    """Return the shape of a call's result. Every call that gives latents, frames or a file has it as `video`."""
+    return cast(DecodeVideo, call).video
+
+
+def _without_encoding(call: Call[Any], use: StageUse, plan: Plan) -> tuple[Call[Any], DecodeVideo]:
+    """Split a call that gives a file into the call that gives raw frames, and the description of their encoding."""
+    if isinstance(call, RunPluginStage) and call.encoding is not None:
+        return replace(call, encoding=None), call.encoding
+    if not isinstance(call, DecodeVideo):
+        raise _unsuited(use, plan)
+    raw = replace(call, container=RAW_FRAMES, sound=None, picture=None, drafts=(), enough=0.0, kept_audio=None)
+    encoding = DecodeVideo((), call.video, container=call.container, sound=call.sound, drafts=call.drafts, enough=call.enough)
+    return raw, replace(encoding, kept_audio=call.kept_audio)
+
+
+def _check_frames(call: RunPluginStage, use: StageUse, *, container: str) -> None:
+    """Raise InvalidRequestError if a stage's frames are too many to send to it, or its result cannot be encoded."""
+    if (raw_bytes := 3 * call.given.pixels) > MAX_RAW_BYTES:
+        problem = f"{use.title} would get {raw_bytes / 1e9:.1f} GB of frames, and the limit is {MAX_RAW_BYTES / 1e9:g} GB"
+        raise InvalidRequestError(problem, field="num_frames", hint="ask for a shorter or smaller video")
+    video = call.video
+    if container != "mp4" and video.num_frames > 1:
+        raise InvalidRequestError(f"{use.title} makes {video.num_frames} frames of one", field="output_format", hint="ask for mp4")
+    is_odd = container == "mp4" and (video.width % 2 or video.height % 2)
+    if is_odd or max(video.width, video.height) > MAX_SIDE:
+        problem = f"{use.title} would make {video.width}x{video.height}, and the sides must be even and at most {MAX_SIDE}"
+        raise InvalidRequestError(problem, field="width", hint="ask for another size")
+
+
+def _unsuited(use: StageUse, plan: Plan) -> InvalidRequestError:
+    problem = f"{use.title} works on {use.stage.takes}, which pipeline {plan.pipeline} of {plan.family} does not have at that point"
+    return InvalidRequestError(problem, field="pipeline", hint="ask for another pipeline, or leave the plugin's fields out")

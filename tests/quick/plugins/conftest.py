@@ -1,0 +1,3 @@
+from tests.support.plugins import example, site
+
+__all__ = ["example", "site"]
