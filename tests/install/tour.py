@@ -1,6 +1,7 @@
 """Do what a new user does, in the current folder: generate, split a film, train two steps, serve that model, and upload a video to it.
+The server has the example plugin, which is installed from its own wheel.
 
-`run` starts this in an environment that has only the wheel and its dependencies, so it imports nothing of the tests.
+`run` starts this in an environment that has only the wheels and their dependencies, so it imports nothing of the tests.
 """
 
 import io
@@ -85,7 +86,8 @@ def serving(model):
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
     url, began = f"http://127.0.0.1:{port}", time.monotonic()
-    with subprocess.Popen(["aiprod", "serve", model, "--port", str(port), "--data", "data"]) as server, Client(url) as client:
+    command = ["aiprod", "serve", model, "--plugin", "example", "--port", str(port), "--data", "data"]
+    with subprocess.Popen(command) as server, Client(url) as client:
         try:
             while not client.ready():
                 if server.poll() is not None or time.monotonic() - began > TIMEOUT:
@@ -113,6 +115,9 @@ def main():
     with serving("my-model") as url:
         aiprod(f"generate '{CAPTIONS[0]}' --server {url} -o from-text.mp4")
         aiprod(f"generate '{CAPTIONS[1]}' --server {url} --reference-video film.mp4 --frames 17 -o from-video.mp4")
+        aiprod(f"generate '{CAPTIONS[0]}' --server {url} --size 64x64 --set enlarge=2 -o enlarged.mp4")
+    with av.open("enlarged.mp4") as enlarged:
+        assert enlarged.streams.video[0].width == 128
     assert count_frames("from-text.mp4") == count_frames("from-video.mp4") == 17
 
 
