@@ -6,7 +6,8 @@ from aiprod_components.errors import ConfigError
 
 # The description of the option `attention` in the config reference.
 ATTENTION_DESCRIPTION = (
-    "native (PyTorch's), flash3, flash4, flash, xformers, sage (rounds to 8 bits), or auto, which times all but sage at start."
+    "The attention backend: native (PyTorch's own), flash3, flash4, flash, xformers, sage (quantizes to 8 bits), or auto. "
+    "auto times the installed backends at startup and takes the fastest, but never sage."
 )
 
 

@@ -37,20 +37,25 @@ It comes with every permanent error, and with transient ones that take hours or 
 |---|---|"""
 VIDEO_FIELDS = """# Fields of a video request
 
-The body of `POST /v1/videos`, `/v1/videos/sync` and `/v1/plans`, for the model `miniature`. `GET /v1/models` lists the fields, defaults and
-limits of every served model.
-
-An image, video or audio input is a file of a form or a URL: `{"image_url": …}`, the URL alone, or a part of a chat
-(`{"type": "image_url", …}`).
-The URL is `data:…;base64,…`, or `https://…` where the operator lets the server fetch (`outgoing`).
-
-A field that is null, blank or an empty file counts as not given, and a `seed` of -1 as any seed. But an empty or blank `negative_prompt`
-means none, and `{}` as `projected_guidance` or `audio_guidance` means that object's own defaults. `width` and `height` may replace `size`.
+These fields form the body of `POST /v1/videos`, `/v1/videos/sync` and `/v1/plans`. The table is for the model `miniature`.
+`GET /v1/models` lists the fields, defaults and limits of every served model.
 The fields of SGLang, vLLM-Omni, LiteLLM and OpenRouter are [translated](../moving.md#fields). Unknown fields are refused.
-Within the model's limits, a length or size that it cannot make becomes the nearest one, and `warnings` of the answer say so; `strict`
-refuses it instead. `num_frames` is exact, while `seconds` may differ by a frame without a warning: 5 at 16 fps become 81 frames, and the
-answer says `"seconds": "5.0625"`. OpenAI's sizes become the nearest even beyond the limits. Without `size`, or with `auto`, an image
-or video gives its [shape](../videos/uploads.md#the-shape-of-the-video).
+
+**Media.** Send an image, a video or audio as a file in a multipart form, or as a URL. The URL can be in an object (`{"image_url": …}`),
+stand alone as a string, or be in the format of a chat message's part (`{"type": "image_url", …}`).
+It is a data URL (`data:…;base64,…`), or `https://…` if the operator allows the server to download it (the setting `outgoing`).
+
+**Empty values.** A field that is null, blank or an empty file counts as not given. There are two exceptions.
+An empty or blank `negative_prompt` means no negative prompt. `{}` as `projected_guidance` or `audio_guidance` means that guidance with
+its own defaults. A `seed` of -1 means a random seed.
+
+**Size and length.** You may send `width` and `height` instead of `size`. Without `size`, or with `auto`, an uploaded image or video
+determines the [shape](../videos/uploads.md#the-shape-of-the-video).
+
+If a length or size is within the model's limits but the model cannot make it exactly, the nearest one is used, and the response's
+`warnings` say so. With `strict`, the request is refused instead. The sizes that OpenAI's clients offer become the nearest size even if
+they are beyond the limits. Any change of `num_frames` gives a warning, but `seconds` may differ by one frame without one.
+For example, 5 seconds at 16 fps become 81 frames, and the response says `"seconds": "5.0625"`.
 
 """
 UPLOADS = f"""Uploads have at most {UPLOAD_LIMITS["picture_bytes"] / 1e6:g} MB (images) or {UPLOAD_LIMITS["video_bytes"] / 1e6:g} MB \

@@ -25,7 +25,8 @@ def find_unplaced(applications: Mapping[str, Any], nodes: Sequence[Mapping[str, 
             waits = [now - each["start_time_s"] for each in without_node]  # in seconds
             options = deployment["deployment_config"].get("ray_actor_options") or {}
             if waits and (reason := _reason(options, alive, seconds=max(waits))):
-                yield f"{application}.{name}", f"{len(waits)} without a node: {reason}"
+                replicas = "1 replica" if len(waits) == 1 else f"{len(waits)} replicas"
+                yield f"{application}.{name}", f"{replicas} without a node: {reason}"
 
 
 def _reason(options: Mapping[str, Any], nodes: Sequence[Mapping[str, Any]], *, seconds: float) -> str | None:
@@ -46,7 +47,8 @@ def _reason(options: Mapping[str, Any], nodes: Sequence[Mapping[str, Any]], *, s
         amounts = ", ".join(f"{name}: {amount:g}" for name, amount in wanted.items())
         return f"no node{with_labels} has {amounts}"
     if seconds > START_WAIT_SECONDS:
-        return f"nodes{with_labels} are full, or it is slow to start ({seconds:.0f} s until now); add one, or lower max_replicas"
+        problem = f"nodes{with_labels} are full, or the replica is slow to start (it has waited {seconds:.0f} s)"
+        return f"{problem}; add a node, or lower the stage's max_replicas"
     return None
 
 

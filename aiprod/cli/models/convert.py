@@ -27,7 +27,7 @@ Base = Annotated[
 Variant = Annotated[str | None, typer.Option(help="dev or distilled. [default: from the file's name]")]
 ExpectedVersion = Annotated[
     str | None,
-    typer.Option("--version", help="Fail unless the checkpoint has this version of LTX-2: 2.0, 2.3 or 2.5. Only 2.0 can be converted."),
+    typer.Option("--version", help="Fail unless the checkpoint has this version of LTX-2. Only 2.0 can be converted."),
 ]
 
 

@@ -30,8 +30,8 @@ EVENT_STREAM_TYPE = "text/event-stream"
 EVENT_SCHEMA = {
     "type": "object",
     "description": (
-        "A server-sent event. `video` carries a Video as JSON, or through a link a LinkedVideo. "
-        "`preview` carries an object with a data URL: {image: …}."
+        "A server-sent event, whose `data` is JSON. In a `video` event, the data is a Video, or a LinkedVideo if the client uses "
+        "a signed link. In a `preview` event, the data is an object whose field `image` has the preview as a data URL."
     ),
     "properties": {"event": {"enum": ["video", "preview"]}, "data": {"type": "string", "contentMediaType": "application/json"}},
     "required": ["event", "data"],

@@ -10,14 +10,14 @@ from deployments.service.documents.videos import StageLine, Video
 # The last three are the headers that vLLM-Omni, another inference server, sends with a video.
 FILE_HEADERS = {
     "x-aiprod-video-id": "The video's id.",
-    "x-aiprod-seed": "Its seed.",
-    "x-aiprod-pipeline": "Its pipeline.",
-    "x-aiprod-frames-sha256": "SHA-256 of the decoded frames.",
-    "x-aiprod-warnings": "The video's `warnings` as a JSON list in ASCII, long ones shortened. Absent without any.",
-    "server-timing": "Milliseconds of each step, of waiting for replicas (`queue`), and in total.",
-    "x-model": "Its model. This header and the next two are those of vLLM-Omni.",
-    "x-inference-time-s": "Seconds that the whole request took.",
-    "x-stage-durations": "Seconds of work by stage, as a JSON object.",
+    "x-aiprod-seed": "The seed with which the video was made.",
+    "x-aiprod-pipeline": "The pipeline that made the video.",
+    "x-aiprod-frames-sha256": "The SHA-256 hash of the decoded frames.",
+    "x-aiprod-warnings": "The video's `warnings` as a JSON list in ASCII. Long warnings are shortened. Absent if there are none.",
+    "server-timing": "The milliseconds of each step's work, of the waits for replicas (`queue`), and of the whole request (`total`).",
+    "x-model": "The model that made the video. vLLM-Omni sends this header and the next two under the same names.",
+    "x-inference-time-s": "The seconds that the whole request took.",
+    "x-stage-durations": "A JSON object with the seconds that each stage computed.",
 }
 MAX_WARNINGS_LENGTH = 2000  # max characters of the warnings header: proxies refuse a response whose headers exceed a few kilobytes
 

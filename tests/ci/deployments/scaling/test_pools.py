@@ -105,14 +105,14 @@ LACKING = {
 @pytest.mark.parametrize("case", LACKING)
 def test_a_stage_that_no_node_can_hold_is_named_at_once_with_what_it_lacks(case):
     options, said = LACKING[case]
-    assert told(options, starting(99.9))["ltx2.refiner"].startswith(f"1 without a node: {said}")
+    assert told(options, starting(99.9))["ltx2.refiner"].startswith(f"1 replica without a node: {said}")
 
 
 def test_where_there_is_room_a_replica_is_only_starting():
     options = {"num_gpus": 1, "label_selector": {POOL: "denoise"}}
     assert told(options, starting(75.0)) == {}
     assert told(options, starting(50.0), starting(90.0))["ltx2.refiner"].startswith(
-        "2 without a node: nodes with aiprod-pool=denoise are full"
+        "2 replicas without a node: nodes with aiprod-pool=denoise are full"
     )
     assert told(options, starting(50.0, node_id="here")) == {}
     assert told({"label_selector": {POOL: "refine"}}, {"state": "RUNNING", "start_time_s": 1.0, "node_id": "here"}) == {}
