@@ -2,7 +2,7 @@
 
 python -m benchmarks.serving.drafts [--repeats 3 --pipelines ti2vid_two_stages,distilled]
 
-The API, the database, the files and the replicas are the server's, in one process on one thread. The step cache is empty before each job.
+The API, the database, the files and the replicas are the server's, in one process on one thread. The result cache is empty before each job.
 """
 
 import os

@@ -1,4 +1,4 @@
-"""Compare requests over HTTP with the same plans in one process, and measure the step cache and hops; writes results/graph_overhead.json.
+"""Compare requests over HTTP with the same plans in one process, and measure the result cache and hops; writes results/graph_overhead.json.
 
 python -m benchmarks.serving.graph_overhead [--num-frames 5 --size 64x64 --steps 2 3 --repeats 1 --megabytes 1 --forms pools]
 """
@@ -44,7 +44,7 @@ AGAIN: dict[str, dict[str, Any]] = {
 class OneRequest:
     """Measures warm requests over HTTP and in this process with all cores, in turns: the machine drifts by more than the difference.
 
-    `in_process_alone_seconds` is measured without a server. The step cache is measured on the first server.
+    `in_process_alone_seconds` is measured without a server. The result cache is measured on the first server.
     """
 
     def __init__(self, *, num_frames: int, size: str, steps: Sequence[int]) -> None:

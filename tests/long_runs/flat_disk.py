@@ -1,4 +1,4 @@
-"""Make many jobs with a small step cache and a short retention, and check that the disk does not grow.
+"""Make many jobs with a small result cache and a short retention, and check that the disk does not grow.
 
 python -m tests.long_runs.flat_disk --jobs 20000
 python -m tests.long_runs.flat_disk --jobs 500 --retention-seconds 2 --sweep-seconds 1

@@ -14,7 +14,7 @@ def computed(video: dict[str, Any]) -> set[str]:
 
 
 def check_finishing(replicas: Replicas, folder: Path, body: dict[str, Any]) -> dict[str, Any]:
-    """Check that a finished draft is the video made at once, in as many sampler steps, without the step cache. Return the draft."""
+    """Check that a finished draft is the video made at once, in as many sampler steps, without the result cache. Return the draft."""
     server, counts = OneProcess(folder, replicas), [replicas.sampler_steps()]
 
     def counted(video: dict[str, Any]) -> dict[str, Any]:

@@ -137,7 +137,7 @@ def drafts_have_results(server):
 def cache_fits(server):
     ((size,),) = server.read(tables.cached_bytes)
     if (size or 0) > server.api.args.cache.max_bytes:
-        yield f"the step cache has {size} bytes"
+        yield f"the result cache has {size} bytes"
 
 
 def nothing_is_left(server):

@@ -114,7 +114,7 @@ class StageStandIn:
             case calls.Upsample():
                 return call.latents
             case calls.DecodeClip():
-                return Trace.of(call.latents)  # which the step cache does not store, like decoded frames
+                return Trace.of(call.latents)  # which the result cache does not store, like decoded frames
             case calls.DecodeVideo():
                 data = b"".join(_encode(call))
                 return Video(data, call.video, hashlib.sha256(data).hexdigest())

@@ -93,7 +93,7 @@ def test_the_draft_may_be_deleted_once_its_video_is_asked_for(server):
     assert computed(finished).isdisjoint({"prompt", "first_frame_half"})
 
 
-def test_a_draft_keeps_what_it_found_in_the_step_cache(server, replicas):
+def test_a_draft_keeps_what_it_found_in_the_result_cache(server, replicas):
     first, second = server.make(DRAFT), server.make(DRAFT)
     assert computed(second) == {"video"}
     server.client.delete(f"/v1/videos/{first['id']}")
