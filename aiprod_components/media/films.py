@@ -95,7 +95,7 @@ def scan_video_files(
 
 
 def _scan_task_kind(path: Path) -> str:
-    return "watch_image" if _holds_image(path) else "watch_film"
+    return "scan_image" if _holds_image(path) else "scan_film"
 
 
 def _receive_info(task: Task, answers: Answers, *, side: int, on_frame: FrameCallback) -> VideoFileInfo:
@@ -116,7 +116,7 @@ def _receive_info(task: Task, answers: Answers, *, side: int, on_frame: FrameCal
     end = answer.get("end")
     if not times or not isinstance(end, float) or not isfinite(end):
         raise unreadable_file_error(task, "it reported an impossible length")
-    if task.kind == "watch_image":
+    if task.kind == "scan_image":
         return VideoFileInfo(width, height, 0.0, 1, is_animated=bool(header.get("is_animated")))
     seconds, has_even_rate = _length_of(times, end)
     traits = {name: bool(header.get(name)) for name in ("is_turned", "is_hdr", "is_interlaced", "has_sound")}
@@ -283,7 +283,7 @@ def _read_together(orders: Sequence[_FileTask[T]]) -> Generator[T | InvalidMedia
 
 def _task(path: Path, kind: str, arguments: dict[str, object]) -> Task:
     """An image's first bytes tell the sandbox whether to load HEIC's decoder."""
-    return Task(kind, path.name, _beginning_of(path) if kind == "watch_image" else b"", UNREADABLE_HINT, arguments)
+    return Task(kind, path.name, _beginning_of(path) if kind == "scan_image" else b"", UNREADABLE_HINT, arguments)
 
 
 def _open(path: Path) -> InputImage:

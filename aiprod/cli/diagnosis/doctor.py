@@ -39,7 +39,7 @@ SANDBOX_DECODERS: dict[str, dict[str, object]] = {
     "check_footage": {},
     "read_footage": {"num_frames": 2, "height": 16, "width": 16, "period": "1/8"},
     "read_audio": {},
-    "watch_film": {"descriptor": None, "side": 16},
+    "scan_film": {"descriptor": None, "side": 16},
     "read_archive": {"descriptor": None, "side": 16},
 }
 

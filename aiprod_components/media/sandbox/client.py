@@ -32,7 +32,7 @@ END_SECONDS = 5.0  # timeout for the child to exit after it has closed its pipe
 # At most this many children at a time, since each may use a whole processor. Further requests wait.
 CHILD_SLOTS = BoundedSemaphore(usable_cores())
 # The kinds of task (`Task.kind`) that read an image. All other kinds read video or audio.
-IMAGE_TASKS = ("check_image", "read_image", "read_whole_image", "read_mask", "watch_image")
+IMAGE_TASKS = ("check_image", "read_image", "read_whole_image", "read_mask", "scan_image")
 # Matches the start of a HEIC image: a 4-byte length, "ftyp", and a format code such as "heic" or the generic "mif1".
 HEIC_START = re.compile(rb".{4}ftyp(?:he[iv][cxms]|mif1|msf1)", re.DOTALL)
 # The files that trials read.

@@ -42,8 +42,8 @@ class ImageReaders:
         mask, has_more_frames = decode_mask(upload.data, field=upload.field, height=height, width=width)
         yield {"is_animated": has_more_frames}, mask.tobytes()
 
-    def watch_image(self, upload: Upload, *, descriptor: int, side: int) -> Iterator[Answer]:
-        """Report an image's properties and a thumbnail, in the format that `watch_film` in `video_tasks.py` uses for a video.
+    def scan_image(self, upload: Upload, *, descriptor: int, side: int) -> Iterator[Answer]:
+        """Report an image's properties and a thumbnail, in the format that `scan_film` in `video_tasks.py` uses for a video.
 
         The image is read from the open file `descriptor`. `side` is the thumbnail's max width and height.
         """

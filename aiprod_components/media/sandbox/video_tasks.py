@@ -48,7 +48,7 @@ class Readers(ImageReaders):
         for image, times in picked:
             yield {"times": times}, image.tobytes()
 
-    def watch_film(self, upload: Upload, *, descriptor: int, side: int) -> Iterator[Answer]:
+    def scan_film(self, upload: Upload, *, descriptor: int, side: int) -> Iterator[Answer]:
         """Yield the file's properties, then a thumbnail of each frame. A thumbnail's longer side has `side` pixels."""
         yield from scan_video_file(descriptor, field=upload.field, side=side)
 
