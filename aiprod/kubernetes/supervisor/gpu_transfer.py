@@ -126,7 +126,7 @@ class GPUTransfer:
             pods,
             replicas,
             nodes=_nodes_beside(service, favoured),
-            misses=self._count_misses(takers),
+            failed_handovers=self._count_failed_handovers(takers),
             stuck_seconds=self._stuck_timer.seconds(self._is_stuck(service, favoured)),
             is_running=favoured.is_running,
         )
@@ -136,7 +136,7 @@ class GPUTransfer:
                 self._release(service, cluster, offer.givers, why)
                 self._expected_pods += len(offer.takers)
 
-    def _count_misses(self, takers: Sequence[Pod]) -> int:
+    def _count_failed_handovers(self, takers: Sequence[Pod]) -> int:
         """Count the pods that got no node, although resources were freed for them. Those went to others, or were of no use."""
         placed = self._best_milestones["placed"]
         lacked = {name for pod in takers for name in pod.lacks}

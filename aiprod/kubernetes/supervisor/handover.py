@@ -18,9 +18,9 @@ from deployments.config.defaults import DISPATCHER, INGRESS
 # Deleting a stage's last replica pauses all videos that need the stage. That is allowed only after the new cluster has been
 # stuck for this long. A cluster may look stuck for a moment, because a replica takes a while to appear.
 STUCK_SECONDS = 30.0
-# A miss means that resources were freed for a taker, but no taker got them. After more misses than this, no more pods
-# are deleted, because their resources would be wasted too.
-MAX_MISSES = 1
+# A handover has failed if resources were freed for a taker, but no taker got them. After more failures than this, no more
+# pods are deleted, because their resources would be wasted too.
+MAX_FAILED_HANDOVERS = 1
 
 
 @dataclass(frozen=True)
@@ -32,9 +32,9 @@ class Offer:
     takers: tuple[Pod, ...] = ()
 
     @property
-    def missing(self) -> Resources:
+    def shortfall(self) -> Resources:
         """The resources that the takers need beyond what the givers free. The node must have these free already."""
-        needed = _total(pod.lacks for pod in self.takers)  # only the resources that Kubernetes reports as insufficient
+        needed = _total(pod.lacks for pod in self.takers)  # `lacks`: a pod's requests that Kubernetes reports as insufficient
         freed = _total(pod.resources for pod in self.givers)
         return needed - freed
 
@@ -43,20 +43,20 @@ class Offer:
 class Situation:
     """The state of an upgrade, observed when no deleted pod is still shutting down.
 
-    takers         the new cluster's pods that wait for a node
-    pods           the pods of the old cluster, which still serves
-    replicas       the Serve replicas of the old cluster
-    nodes          by node: its resources, minus those that the new cluster holds; empty without permission to read nodes
-    misses         how often resources were freed for a taker, but no taker got them
-    stuck_seconds  for how long nothing of the new cluster has been starting
-    is_running     whether all applications of the new cluster run already
+    takers            the new cluster's pods that wait for a node
+    pods              the pods of the old cluster, which still serves
+    replicas          the Serve replicas of the old cluster
+    nodes             by node: its resources, minus those that the new cluster holds; empty without permission to read nodes
+    failed_handovers  how often resources were freed for a taker, but no taker got them
+    stuck_seconds     how long the new cluster has been stuck: it does not run yet, and no pod or replica is starting on a node
+    is_running        whether all applications of the new cluster run already
     """
 
     takers: Sequence[Pod]
     pods: Sequence[Pod]
     replicas: Sequence[Replica]
     nodes: Mapping[str, Resources]
-    misses: int
+    failed_handovers: int
     stuck_seconds: float
     is_running: bool
 
@@ -79,9 +79,9 @@ def decide(seen: Situation) -> Decision:
     is_enough = sum(len(offer.takers) for offer in everything) == len(seen.takers)
     if not (is_enough or seen.is_running):  # without all of its initial pods, the new cluster never runs
         return Decision()
-    if spare and seen.misses <= MAX_MISSES:
+    if spare and seen.failed_handovers <= MAX_FAILED_HANDOVERS:
         return Decision(spare)
-    if everything and not seen.misses and seen.stuck_seconds >= STUCK_SECONDS:
+    if everything and not seen.failed_handovers and seen.stuck_seconds >= STUCK_SECONDS:
         return Decision(everything, pauses=True)
     return Decision()
 
@@ -140,8 +140,8 @@ def make_offers(
             offer = _add_givers(replace(before, takers=(*before.takers, taker)), on_node, replicas, gone=gone, may_stop=may_stop)
             is_emptied = len(offer.givers) == len(on_node)
             fits = node not in nodes or _total(pod.resources for pod in offer.takers) <= nodes[node]
-            if fits and (not offer.missing or (is_emptied and _may_suffice(offer, takers))):
-                choices.append((offer.missing[GPU], gpus_of(offer.givers) - gpus_of(before.givers), offer))
+            if fits and (not offer.shortfall or (is_emptied and _may_suffice(offer, takers))):
+                choices.append((offer.shortfall[GPU], gpus_of(offer.givers) - gpus_of(before.givers), offer))
         if choices:
             *_, best = min(choices, key=lambda choice: choice[:2])
             offers[best.node] = best
@@ -154,17 +154,17 @@ def gpus_of(pods: Sequence[Pod]) -> int:
 
 
 def _add_givers(offer: Offer, pods: Sequence[Pod], replicas: Sequence[Replica], *, gone: set[str | None], may_stop: bool) -> Offer:
-    """Add those of a node's pods that can go, until nothing is missing."""
+    """Add those of a node's pods that can go, until the offer has no shortfall."""
     for pod in pods:
         leaving = gone | {each.address for each in (*offer.givers, pod)}
-        if offer.missing and pod not in offer.givers and _is_spare(pod, replicas, leaving=leaving, may_stop=may_stop):
+        if offer.shortfall and pod not in offer.givers and _is_spare(pod, replicas, leaving=leaving, may_stop=may_stop):
             offer = replace(offer, givers=(*offer.givers, pod))
     return offer
 
 
 def _may_suffice(offer: Offer, takers: Sequence[Pod]) -> bool:
     """Return whether an emptied node may hold an offer's takers. It has fewer GPUs free than any pod that waits for them asks for."""
-    return all(offer.missing[GPU] < pod.gpus for pod in takers if pod.lacks[GPU] and pod.shares_nodes_with(offer.takers[0]))
+    return all(offer.shortfall[GPU] < pod.gpus for pod in takers if pod.lacks[GPU] and pod.shares_nodes_with(offer.takers[0]))
 
 
 def _is_spare(pod: Pod, replicas: Sequence[Replica], *, leaving: set[str | None], may_stop: bool) -> bool:
