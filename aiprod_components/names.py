@@ -1,4 +1,9 @@
-"""Resolve abbreviated ids, and detect names of tenants and end users that look alike."""
+"""Handle the ids and names that people type and read.
+
+- `find_id` resolves an abbreviated id.
+- `find_flaw` and `find_look_alikes` detect names of tenants and end users that a reader could mistake for others.
+- `show_name` formats such a name in bash's $'...' quotes, which make odd characters visible and can be pasted into a command.
+"""
 
 import re
 import unicodedata
@@ -17,7 +22,8 @@ HOMOGLYPHS = str.maketrans(
     "авекмнорстухіјѕԁһԛԝӏ" + "αβεζηικμνορτυχ" + "ıɑɡ",
     "abekmhopctyxijsdhqwl" + "abezhikmnoptyx" + "iag",
 )
-ESCAPES = {"\t": r"\t", "\n": r"\n", "\r": r"\r", "'": r"\'", "\\": r"\\"}  # how bash's $'...' quotes write these characters
+# How `show_name` writes these characters inside bash's $'...' quotes.
+BASH_ESCAPES = {"\t": r"\t", "\n": r"\n", "\r": r"\r", "'": r"\'", "\\": r"\\"}
 
 
 def id_prefix_of(typed: str, *, kind: str) -> str | None:
@@ -42,8 +48,8 @@ def find_id(typed: str, ids: Iterable[str], *, kind: str) -> str | None:
         return None
     found = list(islice((each for each in ids if each.startswith(beginning)), 2))  # two matches show that the text is ambiguous
     if len(found) == 2:
-        unquoted = shown(typed)[1:-1]
-        message = f"{unquoted} begins several ids, such as {' and '.join(found)}; type more of it"
+        printable = shown(typed)[1:-1]  # `shown` escapes and shortens the text; the slice drops the quotes that it adds
+        message = f"{printable} begins several ids, such as {' and '.join(found)}; type more of it"
         raise InvalidRequestError(message, field=kind)
     return found[0] if found else None
 
@@ -91,8 +97,8 @@ def _is_plain(character: str) -> bool:
 
 
 def _escape(character: str) -> str:
-    if character in ESCAPES:
-        return ESCAPES[character]
+    if character in BASH_ESCAPES:
+        return BASH_ESCAPES[character]
     code = ord(character)
     if character.isascii():
         return character if character.isprintable() else rf"\x{code:02x}"

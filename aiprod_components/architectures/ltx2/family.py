@@ -54,18 +54,21 @@ REFINEMENT_SIGMAS = (0.909375, 0.725, 0.421875, 0.0)
 DRAFT_SHIFT = 2.05  # the shift of stage 1's noise schedule for the guided (not distilled) model; the same at every video size
 MAX_TOKENS = 1024  # every prompt is padded or cut to this length
 AUDIO_RATE = 25.0  # audio latents per second
-# The next three values are the fraction of a stage's weights that stays on the GPU when the stage is offloaded to RAM.
-# In the stage `text_encoder`, the "connectors" stay: the networks that turn the language model's states into embeddings.
-CONNECTOR_FRACTION = 0.21
-CONNECTOR_FRACTION_2_0 = 0.11  # the same for LTX-2 version 2.0
-OFFLOADED_GPU_FRACTION = 0.065  # in a transformer, two blocks and all layers outside the blocks are on the GPU
+
+# Offloading moves most of a stage's weights to RAM. The fraction that is still on the GPU is called resident.
+# The text encoder's "connectors" are resident: the networks that turn the language model's states into embeddings.
+TEXT_ENCODER_RESIDENT_FRACTION = 0.21  # in LTX-2 2.3 and 2.5
+TEXT_ENCODER_RESIDENT_FRACTION_2_0 = 0.11  # in LTX-2 2.0
+TRANSFORMER_RESIDENT_FRACTION = 0.065  # two blocks at a time, and all layers outside the blocks
 
 USED_SUBMODULE = "language_model"  # only this submodule of the text encoder is used; the other submodules read images and audio
 
 DISTILLED_VARIANT = "distilled"  # the value of the option `variant` for the few-step model
 DISTILLED_LORA_NAME = "distilled"  # the name of the LoRA with which the guided model runs stage 2 in a few steps
 UPSAMPLER_FOLDER = "latent_upsampler"  # the folder of the spatial upsampler
-DEFAULT_VERSION = "2.3"  # assumed for a folder that is not on this machine, unless its name says otherwise
+# Requests can be planned without the model's files. `guess_family` then looks for the version in a name, such as that of
+# the model's folder. It assumes this version if the name has none.
+DEFAULT_VERSION = "2.3"
 # The folder of each network, by the name that pipelines use for it.
 COMPONENT_FOLDERS = {
     "denoiser": "transformer",
@@ -222,8 +225,8 @@ class LTX2Family(FolderFamily):
     @property
     def offload_fractions(self) -> Mapping[str, float]:
         """Count the text encoder's connectors whole, since they stay on the GPU."""
-        connectors = CONNECTOR_FRACTION_2_0 if self.version.name == "2.0" else CONNECTOR_FRACTION
-        return {"text_encoder": connectors, "denoiser": OFFLOADED_GPU_FRACTION, "refiner": OFFLOADED_GPU_FRACTION}
+        connectors = TEXT_ENCODER_RESIDENT_FRACTION_2_0 if self.version.name == "2.0" else TEXT_ENCODER_RESIDENT_FRACTION
+        return {"text_encoder": connectors, "denoiser": TRANSFORMER_RESIDENT_FRACTION, "refiner": TRANSFORMER_RESIDENT_FRACTION}
 
     def tokenizer(self) -> Any:
         """Load the tokenizer. Raises CheckpointError when it is missing or damaged."""

@@ -1,7 +1,11 @@
-"""Measure the quality of the miniature (the demo model), on videos that its shipped weights generate of held-out scenes.
+"""Measure the quality of the miniature (the demo model): generate videos, and check that they show what their prompts say.
 
-A scene is held out if training never uses its seed. The "judge" checks what each video shows. It follows fixed rules,
-and knows nothing of the networks.
+The prompts describe synthetic scenes of moving shapes. These scenes are "held out": training never uses their seeds.
+A rule-based program, the "judge" (`judge/reader.py`), checks each attribute that a prompt states, such as the colour.
+The judge also refuses videos that are too blurred or distorted. So each attribute gets two scores:
+
+- It is "legible" if the judge reads the prompt's value from the video, even from a refused video.
+- It is "right" if it is legible and the video was not refused.
 """
 
 import io
@@ -57,8 +61,8 @@ class JudgedVideo:
 
     caption: Caption
     frames: UInt8[Tensor, "T H W 3"]
-    right: dict[str, bool]  # for each attribute, whether the video shows it correctly; all False if the judge refused the video
-    legible: dict[str, bool]  # like `right`, but a refused video's attributes are judged too
+    right: dict[str, bool]  # like `legible`, but all False if the judge refused the video
+    legible: dict[str, bool]  # for each attribute, whether the judge reads the prompt's value from the video
     refused: str | None  # why the judge refused the video as too blurred or distorted, or None
 
 
@@ -142,7 +146,7 @@ def average(clips: Sequence[Mapping[str, float]], **others: Callable[[list[float
 
 
 def measure_reconstruction(examiner: Examiner, *, count: int) -> Metrics:
-    """Encode and decode held-out clips: SSIM, PSNR (averaged over frames, then clips) and the fraction of attributes still legible.
+    """Encode and decode held-out clips: SSIM, PSNR (averaged over frames, then clips) and the fraction of attributes still right.
 
     That fraction is the upper limit for generated clips, and SSIM does not reveal it: at 0.9775 a third of all attributes can be
     lost.
