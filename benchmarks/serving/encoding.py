@@ -38,7 +38,7 @@ def store_video(frames: np.ndarray, encoding: Encoding) -> tuple[float, bytes]:
         store = ArtifactStore(f"file://{folder}")
         began = time.process_time()
         video = make_video(chunks, call, watermark=None, encoder=Encoder(encoding))
-        publish(video, store=store, to=Publish("videos/video_1/1", "video_1", "any", "any"))
+        publish(video, store=store, details=Publish("videos/video_1/1", "video_1", "any", "any"))
         return time.process_time() - began, video.data
 
 

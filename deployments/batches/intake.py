@@ -31,7 +31,7 @@ from deployments.batches.lines import Line, read_deferred, unread_lines
 from deployments.config.families import LoadedFamilies
 from deployments.config.settings import ApiArgs
 from deployments.failures import is_transient, requested_pause
-from deployments.jobs.batches import Batch, Deferral, LiveBatch, Obstacle, OpenLine
+from deployments.jobs.batches import Batch, Deferral, LiveBatch, Obstacle, PendingLine
 from deployments.jobs.db.threads import in_database_thread
 from deployments.jobs.records import FAILED
 from deployments.outgoing import host_of
@@ -153,7 +153,7 @@ class LineSubmitter:
     async def _take_line(self, batch: Batch, line: Line) -> Batch | None:
         """Give a line its job, or refuse or defer it. Raises the errors for which the batch waits."""
         async with self._intake.threads.reserve(batch.tenant, media=False) as run:
-            row = OpenLine(line.number, await run(line.custom_id), None)
+            row = PendingLine(line.number, await run(line.custom_id), None)
             try:
                 body = await run(line.body, batch.endpoint)
                 failing = await run(self._failing_hosts, batch, body) if batch.hosts else []
@@ -184,14 +184,14 @@ class LineSubmitter:
                 return Deferral(host, failing["paused_until"], line.tries, failing["obstacle"])
         return None
 
-    async def _submit(self, batch: Batch, line: Line, row: OpenLine, body: Body) -> Batch | None:
+    async def _submit(self, batch: Batch, line: Line, row: PendingLine, body: Body) -> Batch | None:
         with self._intake.budget.hold(batch.tenant) as charge:
             with image_errors() if batch.endpoint == IMAGES_ENDPOINT else nullcontext():
                 planned = await self._intake.plan(body, tenant=batch.tenant, charge=charge)
             # A batch that is stopped now must not leave uploads without a job.
             return await asyncio.shield(self._store(batch, line, row, planned))
 
-    async def _store(self, batch: Batch, line: Line, row: OpenLine, planned: PlannedRequest) -> Batch | None:
+    async def _store(self, batch: Batch, line: Line, row: PendingLine, planned: PlannedRequest) -> Batch | None:
         origin = Origin(batch.tenant, key_id=batch.key_id, deadline=batch.deadline)
         prepared = await self._intake.prepare(planned, origin)
         self._backoff_of(batch).cost = prepared.job.cost
@@ -206,7 +206,7 @@ class LineSubmitter:
             await self._intake.discard(prepared)
         return after
 
-    def _create_job(self, batch: Batch, line: Line, row: OpenLine, prepared: PreparedJob) -> Batch | None:
+    def _create_job(self, batch: Batch, line: Line, row: PendingLine, prepared: PreparedJob) -> Batch | None:
         with self._storage.database.write(durable=False):  # what a power cut undoes is taken again
             row = replace(row, job=prepared.job.id)
             if after := self._batches.take_line(batch, row, start=line.start, end=line.end):
@@ -214,19 +214,19 @@ class LineSubmitter:
                 self._intake.create(prepared)
             return after
 
-    def _refuse(self, batch: Batch, line: Line, row: OpenLine, error: Exception) -> Batch | None:
+    def _refuse(self, batch: Batch, line: Line, row: PendingLine, error: Exception) -> Batch | None:
         with self._storage.database.write(durable=False):
             if after := self._batches.take_line(batch, row, start=line.start, end=line.end):
                 self._batches.end_lines(batch.id, [results.refused_result(batch, row, error)])
             return after
 
-    def _defer(self, batch: Batch, line: Line, row: OpenLine, deferral: Deferral) -> Batch | None:
+    def _defer(self, batch: Batch, line: Line, row: PendingLine, deferral: Deferral) -> Batch | None:
         with self._storage.database.write(durable=False):
             if after := self._batches.take_line(batch, row, start=line.start, end=line.end):
                 self._batches.defer_line(batch.id, line.number, deferral)
             return after
 
-    def _defer_failed(self, batch: Batch, line: Line, row: OpenLine, error: HostUnavailableError) -> Batch | None:
+    def _defer_failed(self, batch: Batch, line: Line, row: PendingLine, error: HostUnavailableError) -> Batch | None:
         """Defer a line whose host has just failed. If that is paused now, its other lines wait too."""
         now = self._batches.now()
         tries = line.tries + 1

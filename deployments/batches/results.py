@@ -12,7 +12,7 @@ from typing import Any
 
 from aiprod_components.errors import ConflictError, MissingArtifactError, NotFoundError
 from deployments.batches.lines import unread_lines
-from deployments.jobs.batches import EXPIRED, Batch, OpenLine, Result
+from deployments.jobs.batches import EXPIRED, Batch, PendingLine, Result
 from deployments.jobs.files import OUTPUT, NewFile, new_file_id
 from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, Job
 from deployments.service.batch_input import IMAGES_ENDPOINT
@@ -27,9 +27,9 @@ from deployments.storage.stores import Storage
 # download their image. The size is half of a tenant's default storage quota.
 MAX_INLINE_BYTES = 1_000_000_000
 UNEXPECTED = "the server failed on this line; its log says why under the batch's id"
-# The error for a line that was never finished. The key is the reason why the batch stopped.
-# The key None is for a batch that did not stop: only this line's job was cancelled or deleted.
+# The error for a line that was never finished, by `Batch.outcome`, which says why the whole batch stopped early.
 UNFINISHED_ERRORS: dict[str | None, dict[str, Any]] = {
+    # The batch did not stop early, so it has no outcome. Only this line's job was cancelled or deleted.
     None: {"code": "cancelled", "message": "the video was cancelled or deleted; send the line again if it is wanted"},
     CANCELLED: {"code": "batch_cancelled", "message": "the batch was cancelled before this video was made"},
     EXPIRED: {"code": "batch_expired", "message": "the completion window ended before this video was made; send the line again"},
@@ -37,7 +37,7 @@ UNFINISHED_ERRORS: dict[str | None, dict[str, Any]] = {
 }
 
 
-def refused_result(batch: Batch, line: OpenLine, error: Exception) -> Result:
+def refused_result(batch: Batch, line: PendingLine, error: Exception) -> Result:
     """Return the result of a line that was refused before it got a job.
 
     The error appears both in `response.body` and in `error`, because clients look for it in either place.
@@ -47,7 +47,7 @@ def refused_result(batch: Batch, line: OpenLine, error: Exception) -> Result:
     return _result(batch, line, answer=(problem.status, {"error": error_fields}), error=error_fields)
 
 
-def ended_result(batch: Batch, line: OpenLine, job: Job | None) -> Result:
+def ended_result(batch: Batch, line: PendingLine, job: Job | None) -> Result:
     """Return the result of a line whose job has ended, was deleted, or will never be created."""
     if job is not None and job.status == COMPLETED:
         return _result(batch, line, answer=(200, _response_body(batch, job)), error=None)
@@ -61,10 +61,10 @@ def _response_body(batch: Batch, job: Job) -> dict[str, Any]:
     """
     if batch.endpoint == IMAGES_ENDPOINT:
         return dict(describe_images(job, [describe_image(job)]))
-    return dict(video_object(job, position=None))
+    return dict(video_object(job, queue_position=None))
 
 
-def _unfinished_error(batch: Batch, line: OpenLine) -> dict[str, Any]:
+def _unfinished_error(batch: Batch, line: PendingLine) -> dict[str, Any]:
     """Return the error of a line that was not finished. If the batch has expired, the message adds what it was waiting for."""
     error = UNFINISHED_ERRORS[batch.outcome]
     obstacle = line.obstacle or batch.obstacle  # the error that kept the line or the whole batch waiting, if any
@@ -78,7 +78,7 @@ def request_id_of(batch_id: str, number: int) -> str:
     return f"batch_req_{batch_id.removeprefix('batch_')}_{number}"
 
 
-def _result(batch: Batch, line: OpenLine, *, answer: tuple[int, dict[str, Any]] | None, error: dict[str, Any] | None) -> Result:
+def _result(batch: Batch, line: PendingLine, *, answer: tuple[int, dict[str, Any]] | None, error: dict[str, Any] | None) -> Result:
     request_id = request_id_of(batch.id, line.number)
     return {
         "id": request_id,
@@ -154,4 +154,4 @@ def _all_results(batch: Batch, storage: Storage) -> Iterator[Result]:
     yield from storage.batches.all_results(batch.id)
     with suppress(MissingArtifactError):
         for line in unread_lines(batch, storage.artifacts):
-            yield ended_result(batch, OpenLine(line.number, line.custom_id(), None), None)
+            yield ended_result(batch, PendingLine(line.number, line.custom_id(), job=None), job=None)

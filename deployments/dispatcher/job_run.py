@@ -35,7 +35,7 @@ from deployments.storage.threads import in_store_thread
 class JobRun:
     """Runs the plan of one attempt at a job; `execute` is the entry point. It holds no tensors.
 
-    The argument `results` supplies the job, its plan and its steps' cache keys. `handles` are the stages' Serve handles.
+    `job_cache` connects the job to the result cache, and also holds the job and its plan. `handles` are the stages' Serve handles.
     After a transient error, `execute` may be called again within the same attempt. Each such call is one "try".
 
     Replicas send the dispatcher a `Report` when a step makes progress or ends. These reports update `progress` and
@@ -43,11 +43,11 @@ class JobRun:
     """
 
     def __init__(
-        self, results: JobResults, priority: JobPriority, *, args: ApiArgs, storage: Storage, handles: Mapping[str, DeploymentHandle]
+        self, job_cache: JobResults, priority: JobPriority, *, args: ApiArgs, storage: Storage, handles: Mapping[str, DeploymentHandle]
     ) -> None:
-        self.job = job = results.job
-        self.plan = plan = results.plan
-        self._results = results
+        self.job = job = job_cache.job
+        self.plan = plan = job_cache.plan
+        self._job_cache = job_cache
         self._priority = priority
         self._args = args
         self._storage = storage
@@ -92,15 +92,15 @@ class JobRun:
         """Build the message that asks a stage to run a step."""
         name = step.name
         job = self.job
-        to = Publish(self.prefix, job.id, job.family, job.pipeline, self._args.provenance) if name == self.plan.output else None
+        publish = Publish(self.prefix, job.id, job.family, job.pipeline, self._args.provenance) if name == self.plan.output else None
         seconds, other_cost = self._age_and_other_cost(step)
         job_details = ForJob(
             Claim.of(job),
             self._storage.artifacts.url,
-            self._results.weights.of(step.stage_id),
-            self._results.keys[name].identity,
-            self._results.keys[name].scope,
-            publish=to,
+            self._job_cache.weights.of(step.stage_id),
+            self._job_cache.keys[name].identity,
+            self._job_cache.keys[name].scope,
+            publish=publish,
             family=job.family if step.other is None else step.other.name,
             traceparent=self._traceparent,
             priority=self._priority,
@@ -108,7 +108,7 @@ class JobRun:
             is_watched=self.is_watched,
             dispatcher=self.dispatcher,
             carries=tuple(source for source in dict.fromkeys(step.inputs) if self._report_forwarders.get(source) == name),
-            draft=self._results.for_draft(step),
+            draft=self._job_cache.for_draft(step),
             retried_at=job.retried_at,
             seconds=seconds,
             other_cost=other_cost,
@@ -205,8 +205,8 @@ class JobRun:
         self._storage.artifacts.check_space()
         if self.job.attempt > 1:  # what ended the last attempt may have been the store: ask it before anything is computed
             self._storage.artifacts.check(self.prefix)
-        found = self._results.find(is_repeated=self.job.attempt > 1 or self._tries > 0)
-        self.is_watched |= self._results.job.watched
+        found = self._job_cache.find(is_repeated=self.job.attempt > 1 or self._tries > 0)
+        self.is_watched |= self._job_cache.job.watched
         return found
 
     def finish(self, output: dict[str, Any]) -> Job | None:
@@ -215,7 +215,7 @@ class JobRun:
         seconds = None if hours is None else hours * 3600
         output = output | remote_shape_fields(self.receipts)
         if self.job.is_streamed:  # by which a reader tells the stream's end from its deletion
-            output["parts"] = self._results.part_count
+            output["parts"] = self._job_cache.part_count
         with self._storage.database.write():
             if job := self._storage.jobs.finish(Claim.of(self.job), output, self.receipts, seconds):
                 record_reports(self.unrecorded, self._storage)
@@ -231,8 +231,8 @@ class JobRun:
             try:
                 self._output = await in_store_thread(self._copy_video, finished)
             except MissingArtifactError:  # it was removed a moment ago
-                await in_store_thread(self._results.forget, finished.location)
-        needless = self._results.needless_parts(cached, has_video=self._output is not None)
+                await in_store_thread(self._job_cache.forget, finished.location)
+        needless = self._job_cache.needless_parts(cached, has_video=self._output is not None)
         cached = {name: found for name, found in cached.items() if name not in needless}
         there: dict[str, CachedStep | Sealed] = dict.fromkeys(needless, Sealed.of("", receipts=()))
         there |= {name: CachedStep(found.location) for name, found in cached.items()}
@@ -246,7 +246,7 @@ class JobRun:
         except MissingArtifactError as error:
             self._output = None
             if error.location is not None:
-                await in_store_thread(self._results.forget, error.location)
+                await in_store_thread(self._job_cache.forget, error.location)
             raise
         except NotReadyError as error:
             if self._is_to_blame:  # the replica that it has broken has refused another of its calls
@@ -295,7 +295,7 @@ class JobRun:
             reason = f" ({', '.join(verdict['categories'])})" if verdict["categories"] else ""
             raise ModerationError(f"moderation has refused {verdict['subject']}{reason}; ask for something else")
         elif sealed.kind is StreamPart and (step.stage_id == MODERATOR or not self._args.checks_frames):
-            await in_store_thread(self._results.add_part, sealed.open())
+            await in_store_thread(self._job_cache.add_part, sealed.open())
 
     def _copy_video(self, cached: CachedResult) -> dict[str, Any]:
         """Copy the files of another job's video, which is the same; the video itself last."""

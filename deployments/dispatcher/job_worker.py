@@ -157,8 +157,8 @@ class JobWorker:
                 theirs, their_weights = await self._find_family(attempt, other)
                 weights = weights.with_other_family(other, their_weights, stages=theirs)
                 handles = {**handles, **{f"{other}.{stage}": handle for stage, handle in theirs.items()}}
-            results = await in_store_thread(partial(planned.results, weights, args=self._args, storage=self._storage))
-            attempt.run = JobRun(results, attempt.priority, args=self._args, storage=self._storage, handles=handles | self._moderator)
+            job_cache = await in_store_thread(partial(planned.results, weights, args=self._args, storage=self._storage))
+            attempt.run = JobRun(job_cache, attempt.priority, args=self._args, storage=self._storage, handles=handles | self._moderator)
             attempt.run.dispatcher = self._replica
             attempt.run.gates = self._gates if job.job_class is JobClass.BATCH else None
             record_planning(job, began)

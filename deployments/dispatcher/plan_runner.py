@@ -24,8 +24,9 @@ from deployments.messages.orders import CachedStep, Order
 # Ray's errors for a replica or result that is gone.
 REPLICA_LOST = (RayActorError, ObjectLostError, NodeDiedError, WorkerCrashedError, ReplicaUnavailableError)
 NODE_ENDED = "node was terminated expectedly"  # text in Ray's error for a node that got SIGTERM; Ray gives no other sign
-# Each call carries its own copy of its uploads. This constant limits the copies' total size in one plan's unfinished calls.
-MAX_SENT_BYTES = 1_000_000_000
+# A call contains a copy of each uploaded file that it uses, so many calls at once can take much memory. A step with uploads
+# waits if sending it would put more than this many bytes of uploads into the plan's running calls. One such call may always run.
+MAX_UPLOAD_BYTES_IN_FLIGHT = 1_000_000_000
 STOP_SECONDS = 30.0  # how long to wait for the stages to stop after their calls were cancelled
 
 
@@ -34,7 +35,7 @@ def order_without_job(step: Step) -> Order:
     return Order(step.name, step.call)
 
 
-async def admit_at_once(stage_id: str, cost: float) -> Callable[[], None]:
+async def admit_at_once(deployment: str, cost: float) -> Callable[[], None]:
     """Let a call be sent without waiting, and return a callback for the call's end that does nothing.
 
     This is the default for `admit` in `run_plan`. The jobs of a batch use `BatchGates.enter` instead, which may wait.
@@ -84,8 +85,8 @@ async def run_plan(
                 if not _can_send(step, beside=(sent for sent, _ in calls.values())):
                     continue
                 unsent.remove(step)
-                stage_id = _deployment_of(step, plan)
-                leave = await admit(stage_id, call_cost(step.call, plan.work_of(step)) or 1.0)
+                deployment = _deployment_of(step, plan)
+                leave = await admit(deployment, call_cost(step.call, plan.work_of(step)) or 1.0)
                 try:
                     response = handles[step.stage_id].run.remote(order(step), **{name: results[name] for name in step.inputs})
                 except BaseException:
@@ -130,11 +131,11 @@ def steps_to_run(plan: Plan, *, cached: Iterable[str]) -> list[Step]:
 
 
 def _can_send(step: Step, *, beside: Iterable[Step]) -> bool:
-    """Return whether a step may be sent now. Each call carries its own copy of its uploads."""
+    """Return whether MAX_UPLOAD_BYTES_IN_FLIGHT allows sending a step while the steps `beside` are running."""
     if not (own := _upload_bytes(step)):
         return True
     others = sum(map(_upload_bytes, beside))
-    return not others or own + others <= MAX_SENT_BYTES
+    return not others or own + others <= MAX_UPLOAD_BYTES_IN_FLIGHT
 
 
 def _upload_bytes(step: Step) -> int:

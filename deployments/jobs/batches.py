@@ -154,7 +154,7 @@ class LiveBatch:
 
 
 @dataclass(frozen=True)
-class OpenLine:
+class PendingLine:
     """A line that has no result yet. `number` counts all lines of the file, from 1."""
 
     number: int
@@ -184,7 +184,7 @@ class DeferredLine:
 
 
 BATCH = [batches.c[field.name] for field in fields(Batch)]
-OPEN_LINE = [batch_lines.c[field.name] for field in fields(OpenLine)]
+PENDING_LINE = [batch_lines.c[field.name] for field in fields(PendingLine)]
 DEFERRED_LINE = [batch_lines.c[field.name] for field in fields(DeferredLine)]
 _is_open = batch_lines.c.place.is_(None)
 _is_deferred = batch_lines.c.place == DEFERRED
@@ -210,7 +210,7 @@ SHOWN = [_any_obstacle.label("obstacle") if column is batches.c.obstacle else co
 _counts = (_count_open(condition).scalar_subquery() for condition in (jobs.c.status == QUEUED, _is_over))
 _next_retry = select(func.min(batch_lines.c.retry_at)).where(batch_lines.c.batch == batches.c.id, batch_lines.c.retry_at.is_not(None))
 LIVE = select(*BATCH, Clock(), *_counts, _next_retry.scalar_subquery()).where(is_unfinished_batch)
-OPEN = select(*OPEN_LINE, _is_over).select_from(_with_jobs).where(_of_batch, _is_open)
+OPEN = select(*PENDING_LINE, _is_over).select_from(_with_jobs).where(_of_batch, _is_open)
 DUE = (
     select(*DEFERRED_LINE)
     .where(_of_batch, batch_lines.c.retry_at <= bindparam("now"))
@@ -312,7 +312,7 @@ class BatchStore:
         with self._database.read() as connection:
             return connection.scalars(select(Clock())).one()
 
-    def take_line(self, batch: Batch, line: OpenLine, *, start: int, end: int) -> Batch | None:
+    def take_line(self, batch: Batch, line: PendingLine, *, start: int, end: int) -> Batch | None:
         """Open the next line of the file, or a deferred one, and store the batch's `hosts`.
 
         Return the batch after that. None: it has stopped, or another process has taken a line.
@@ -333,7 +333,7 @@ class BatchStore:
                 self._change_line(batch.id, line.number, job=line.job, place=None, retry_at=None, obstacle=None)
             return Batch(*after)
 
-    def check_unused(self, id: str, line: OpenLine) -> None:
+    def check_unused(self, id: str, line: PendingLine) -> None:
         """Raises InvalidRequestError if an earlier line of the batch has the same `custom_id`."""
         wanted = {"of_batch": id, "custom_id": line.custom_id, "line": line.number}
         with self._database.write() as connection:
@@ -360,11 +360,11 @@ class BatchStore:
         with self._database.read() as connection:
             return [DeferredLine(*row) for row in connection.execute(DUE, wanted)]
 
-    def deferred_lines(self, id: str) -> list[OpenLine]:
+    def deferred_lines(self, id: str) -> list[PendingLine]:
         """Return up to AT_ONCE deferred lines, due or not."""
-        some = select(*OPEN_LINE).where(_of_batch, _is_deferred).limit(AT_ONCE)
+        some = select(*PENDING_LINE).where(_of_batch, _is_deferred).limit(AT_ONCE)
         with self._database.read() as connection:
-            return [OpenLine(*row) for row in connection.execute(some, {"of_batch": id})]
+            return [PendingLine(*row) for row in connection.execute(some, {"of_batch": id})]
 
     def note_obstacle(self, batch: Batch, obstacle: Obstacle) -> None:
         """Store why a batch takes no lines, unless it has taken one meanwhile."""
@@ -380,10 +380,10 @@ class BatchStore:
             for batch_id, number in connection.execute(select(batch_lines.c.batch, batch_lines.c.number).where(*its_line)).all():
                 self._change_line(batch_id, number, obstacle=Obstacle(code=code, message=message, param=None, line=number))
 
-    def open_lines(self, id: str, are_over: bool) -> list[OpenLine]:
+    def open_lines(self, id: str, are_over: bool) -> list[PendingLine]:
         """Return the open lines whose jobs are over, or the others."""
         with self._database.read() as connection:
-            return [OpenLine(*line) for *line, is_over in connection.execute(OPEN, {"of_batch": id}) if is_over == are_over]
+            return [PendingLine(*line) for *line, is_over in connection.execute(OPEN, {"of_batch": id}) if is_over == are_over]
 
     def end_lines(self, id: str, results: Sequence[Result]) -> None:
         """Give lines their results, and count them. A line that has one keeps it."""

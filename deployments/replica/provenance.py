@@ -57,34 +57,34 @@ class Signer:
                 "key usage e-mail protection, document signing or C2PA's own"
             ) from error
 
-    def sign(self, data: bytes, media_type: str, to: Publish) -> bytes:
-        """Return the file with its manifest, about 3 kB longer. `to` has the manifest's title, model and pipeline.
+    def sign(self, data: bytes, media_type: str, details: Publish) -> bytes:
+        """Return the file with its manifest, about 3 kB longer. `details` has the manifest's title, model and pipeline.
 
         Raises ConfigError, for instance when the certificate has expired.
         """
         try:
-            return self._signed(data, media_type, to)
+            return self._signed(data, media_type, details)
         except c2pa.C2paError as error:
             raise ConfigError(
                 f"provenance: {self._certificate} cannot sign a file of {media_type} ({error}); renew the certificate if it has expired"
             ) from error
 
-    def _signed(self, data: bytes, media_type: str, to: Publish) -> bytes:
+    def _signed(self, data: bytes, media_type: str, details: Publish) -> bytes:
         signed = io.BytesIO()
-        with c2pa.Builder(_manifest(to), self._context) as builder:
+        with c2pa.Builder(_manifest(details), self._context) as builder:
             builder.sign(media_type, io.BytesIO(data), signed)
         return signed.getvalue()
 
 
-def _manifest(to: Publish) -> dict[str, Any]:
+def _manifest(details: Publish) -> dict[str, Any]:
     created = {
         "action": "c2pa.created",
         "digitalSourceType": AI_GENERATED_SOURCE_TYPE,
         "softwareAgent": GENERATOR,
-        "parameters": {"aiprod.model": to.family, "aiprod.pipeline": to.pipeline},
+        "parameters": {"aiprod.model": details.family, "aiprod.pipeline": details.pipeline},
     }
     return {
-        "title": to.title,
+        "title": details.title,
         "claim_generator_info": [GENERATOR],
         "assertions": [{"label": "c2pa.actions.v2", "data": {"actions": [created]}}],
     }

@@ -10,18 +10,18 @@ from deployments.replica.signature import sign_video
 from deployments.storage.artifacts import ArtifactStore, file_key
 
 
-def publish(video: Video, *, store: ArtifactStore, to: Publish) -> Published:
-    """Store a video, its thumbnail and its sprite sheet. `to` has the prefix of their keys, and the details for signing.
+def publish(video: Video, *, store: ArtifactStore, details: Publish) -> Published:
+    """Store a video, its thumbnail and its sprite sheet. `details` has the prefix of their keys, and what signing needs.
 
     The video is written last, so if the video exists, all files exist.
     """
     data = video.data
-    if to.provenance is not None:
-        data = sign_video(data, video.media_type, to=to, by=to.provenance)
+    if details.provenance is not None:
+        data = sign_video(data, video.media_type, details=details, credentials=details.provenance)
     files = {**_images(video), "video": (video.media_type, data)}  # by name: media type and content
-    store.put_durably({file_key(to.prefix, name): file for name, file in files.items()})
+    store.put_durably({file_key(details.prefix, name): file for name, file in files.items()})
     sizes = {name: (media_type, len(content)) for name, (media_type, content) in files.items()}
-    return Published(to.prefix, sizes, video.frames_digest, video.findings, video.quality)
+    return Published(details.prefix, sizes, video.frames_digest, video.findings, video.quality)
 
 
 def _images(video: Video) -> dict[str, tuple[str, bytes]]:

@@ -25,12 +25,12 @@ def check_provenance(args: ProvenanceArgs) -> None:
         raise ConfigError(f"provenance needs c2pa-python; install it with: {install_command('c2pa')}") from error
 
 
-def sign_video(data: bytes, media_type: str, *, to: Publish, by: ProvenanceArgs) -> bytes:
+def sign_video(data: bytes, media_type: str, *, details: Publish, credentials: ProvenanceArgs) -> bytes:
     """Return the file with a signed C2PA manifest.
 
-    `to` has the title, model and pipeline for the manifest, and `by` names the certificate and key.
+    `details` has the title, model and pipeline for the manifest, and `credentials` names the certificate and key.
     """
-    return _signer(by.certificate, by.key).sign(data, media_type, to)
+    return _signer(credentials.certificate, credentials.key).sign(data, media_type, details)
 
 
 @lru_cache(maxsize=4)

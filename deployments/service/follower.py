@@ -77,7 +77,7 @@ class FollowedJobs:
             self._due.update(due)
         missing = [job_id for job_id in due if job_id not in known]
         self._forget([*(job.id for job in jobs), *missing])
-        return {"ended": [video_object(job, position=None) for job in jobs], "missing": missing}
+        return {"ended": [video_object(job, queue_position=None) for job in jobs], "missing": missing}
 
     async def wait(self, seconds: float) -> EndedVideos:
         """Take what has ended as soon as there is something, or nothing after so many seconds."""

@@ -195,7 +195,7 @@ class OperatorService:
     async def _describe(self, jobs: Sequence[Job]) -> list[OperatorJob]:
         positions = await self._positions.find(jobs)
         holds = self._positions.holds
-        return [job_object(job, position=positions.get(job.id), hold=holds.of(job)) for job in jobs]
+        return [job_object(job, queue_position=positions.get(job.id), hold=holds.of(job)) for job in jobs]
 
     async def _log(self, caller: Caller, action: Action, filters: dict[str, Any]) -> str:
         """Record an action in the audit log, and return its id."""

@@ -243,7 +243,7 @@ class VideoService:
         jobs, has_more = await in_database_thread(self._storage.jobs.list, caller.tenant, after, limit, order, status, family)
         positions = await self._positions.find(jobs)
         holds = self._positions.holds
-        videos = [video_object(job, position=positions.get(job.id), hold=holds.of(job)) for job in jobs]
+        videos = [video_object(job, queue_position=positions.get(job.id), hold=holds.of(job)) for job in jobs]
         return page_of(videos, has_more=has_more)
 
     async def cancel(self, video_id: str, *, caller: Caller) -> Video:
@@ -446,7 +446,7 @@ class VideoService:
             job, replayed = await self._intake.submit(planned, origin)
         if not replayed:
             await self._dispatchers.wake()
-        return Created(await self._describe(job) if with_position else video_object(job, position=None), replayed)
+        return Created(await self._describe(job) if with_position else video_object(job, queue_position=None), replayed)
 
     def _derived(self, charge: ChargeBytes) -> DerivedRequests:
         return DerivedRequests(self._reader, self._storage, charge)
@@ -459,13 +459,13 @@ class VideoService:
 
     async def _describe(self, job: Job) -> Video:
         if job.shown_status != "queued":
-            return video_object(job, position=None)
+            return video_object(job, queue_position=None)
         try:
             positions = await self._positions.find([job])
         except UnavailableError:
             # The job is stored: an error here would let the client create a second one.
             positions = {}
-        return video_object(job, position=positions.get(job.id), hold=self._positions.holds.of(job))
+        return video_object(job, queue_position=positions.get(job.id), hold=self._positions.holds.of(job))
 
     async def _preview(self, job: Job) -> bytes | None:
         key = preview_key(job.id, job.attempt, is_checked=self._args.checks_frames)

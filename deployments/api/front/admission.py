@@ -1,11 +1,12 @@
 """Limit how many requests a proxy passes to the ingresses at once, share this capacity among tenants, and shed overload.
 
 A request needs a slot to pass. Without a free slot, it waits in its tenant's queue, called the backlog.
-A backlog that does not clear quickly is one of two kinds:
+A backlog that does not clear quickly starts as a burst, and may turn into a flood:
 
-- A burst grows for a few seconds and then stops growing, and all of its requests may wait. Clients that wait for each
-  response before they send their next request cause only bursts.
-- A flood lasts longer and keeps growing. Its newest requests are refused, so that the remaining ones are answered soon.
+- In a burst, all requests may wait, up to MAX_WAITING. A backlog that stops growing within BURST_SECONDS remains a burst.
+  Clients that wait for each response before they send their next request cause only bursts.
+- A burst that keeps growing after BURST_SECONDS turns into a flood, and remains one until the backlog is empty.
+  A flood's newest requests are refused, so that the remaining ones are answered soon.
 """
 
 import asyncio
@@ -29,10 +30,10 @@ SLOT_SECONDS = 1.0
 MIN_BLOCKING_SLOT_SECONDS = 0.03
 MAX_BLOCKING_SLOT_SECONDS = 0.25
 SMOOTHING = 0.1  # weight of the latest response in the moving average of response times
-SHORT_WAIT_SECONDS = 0.5  # a backlog counts as a burst once its oldest request has waited this long
-BURST_SECONDS = 5.0  # a burst may grow to any size for this long
+SHORT_WAIT_SECONDS = 0.5  # a backlog clears quickly, and is no burst yet, while its oldest request has waited less than this
+BURST_SECONDS = 5.0  # for this long after its start, a burst cannot turn into a flood, however fast it grows
 # After BURST_SECONDS, a burst becomes a flood when it has passed both of these limits.
-FLOOD_GROWTH_FACTOR = 1.25  # its size, as a multiple of the burst's peak size
+FLOOD_GROWTH_FACTOR = 1.25  # its size, as a multiple of its peak size during the first BURST_SECONDS
 FLOOD_WAIT_SECONDS = 6.0  # how long its oldest request has waited
 # A flood's backlog is cut to the number of requests that it can clear in this time, at its recent rate.
 FLOOD_BACKLOG_SECONDS = 2.0
@@ -43,36 +44,36 @@ OVERLOAD_MESSAGE = "you send more requests than this server can answer; try agai
 class _Waiter:
     """A request that waits for a slot."""
 
-    since: float  # when the request arrived, on the monotonic clock
-    admitted: asyncio.Future[None]  # resolved when the request gets its slot
+    arrived_at: float  # on the monotonic clock
+    slot_granted: asyncio.Future[None]  # resolved when the request gets its slot; raises OverloadedError if it is refused
 
 
 @dataclass
 class _Backlog:
     """Holds a tenant's waiting requests, oldest first, and detects whether they are a flood."""
 
-    since: float  # when the burst began: the last arrival at which every waiter had waited less than SHORT_WAIT_SECONDS
+    burst_began_at: float  # the time of the last arrival at which every waiter had waited less than SHORT_WAIT_SECONDS
     waiters: deque[_Waiter] = field(default_factory=deque[_Waiter])
     peak_size: int = 0  # the peak number of waiters in the first BURST_SECONDS of the burst
     is_flood: bool = False
-    admitted: deque[float] = field(default_factory=deque[float])  # when the latest requests got their slots
+    admission_times: deque[float] = field(default_factory=deque[float])  # when the latest requests got their slots
 
     def note_arrival(self, now: float) -> None:
         """Update the burst's start, its peak and `is_flood`, after a request has joined `waiters`."""
-        longest_wait = now - self.waiters[0].since
+        longest_wait = now - self.waiters[0].arrived_at
         if longest_wait < SHORT_WAIT_SECONDS:
-            self.since = now
+            self.burst_began_at = now
             self.peak_size = len(self.waiters)
-        elif now - self.since <= BURST_SECONDS:
+        elif now - self.burst_began_at <= BURST_SECONDS:
             self.peak_size = max(self.peak_size, len(self.waiters))
         elif len(self.waiters) > FLOOD_GROWTH_FACTOR * self.peak_size and longest_wait > FLOOD_WAIT_SECONDS:
             self.is_flood = True
 
     def limit(self, now: float) -> int:
         """Return how many requests may wait."""
-        while self.admitted and self.admitted[0] < now - FLOOD_BACKLOG_SECONDS:
-            self.admitted.popleft()
-        return max(len(self.admitted), MAX_SLOTS) if self.is_flood else MAX_WAITING
+        while self.admission_times and self.admission_times[0] < now - FLOOD_BACKLOG_SECONDS:
+            self.admission_times.popleft()
+        return max(len(self.admission_times), MAX_SLOTS) if self.is_flood else MAX_WAITING
 
 
 class Slot:
@@ -153,18 +154,18 @@ class Admission:
         backlog.note_arrival(now)
         limit = backlog.limit(now)
         while len(backlog.waiters) > limit:
-            if not (newest := backlog.waiters.pop().admitted).cancelled():
+            if not (newest := backlog.waiters.pop().slot_granted).cancelled():
                 newest.set_exception(OverloadedError(OVERLOAD_MESSAGE))
         try:
-            await waiter.admitted
+            await waiter.slot_granted
         except asyncio.CancelledError:
             self._withdraw(tenant, waiter)
             raise
 
     def _withdraw(self, tenant: str, waiter: _Waiter) -> None:
         """Remove a request whose client has disconnected. It may just have got its slot."""
-        if not waiter.admitted.cancelled():
-            if waiter.admitted.exception() is None:
+        if not waiter.slot_granted.cancelled():
+            if waiter.slot_granted.exception() is None:
                 self._leave(tenant)
         elif (backlog := self._backlogs.get(tenant)) is not None and waiter in backlog.waiters:
             backlog.waiters.remove(waiter)
@@ -179,9 +180,9 @@ class Admission:
     def _admit(self, tenant: str) -> None:
         backlog = self._backlogs.pop(tenant)
         waiter = backlog.waiters.popleft()
-        if not waiter.admitted.cancelled():
-            waiter.admitted.set_result(None)
-            backlog.admitted.append(self._clock())
+        if not waiter.slot_granted.cancelled():
+            waiter.slot_granted.set_result(None)
+            backlog.admission_times.append(self._clock())
             self._count(tenant, 1)
         if backlog.waiters:
             self._backlogs[tenant] = backlog

@@ -116,7 +116,7 @@ class VideoRoutes:
                 return errors.respond_to_job(job)
             content = await self._service.content_of(job)
         headers = {
-            **video_headers(video_object(job, position=None), seconds=time.perf_counter() - started),
+            **video_headers(video_object(job, queue_position=None), seconds=time.perf_counter() - started),
             "content-length": str(content.size),
             "content-disposition": content_disposition(content.name),
         }

@@ -28,8 +28,8 @@ CACHED_PAGES = 64  # page cache of each connection
 # Prepared statements cached per connection. A query with a list of ids is a new statement, of about 20 kB, for each length of
 # the list. So with the default of 128, memory would grow for hours.
 CACHED_STATEMENTS = 32
-LOG_PAGES = 1000  # SQLite's default: once the write-ahead log has this many pages, it is checkpointed and reused
-LOG_FRACTION = 0.05  # on a small disk, the write-ahead log is limited to this fraction of the disk
+MAX_WAL_PAGES = 1000  # SQLite's default: once the write-ahead log (WAL) has this many pages, it is checkpointed and reused
+WAL_DISK_FRACTION = 0.05  # on a small disk, the WAL is checkpointed sooner: when it takes this fraction of the disk
 MOUNTS = Path("/proc/self/mounts")
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 NETWORK = re.compile(r"(nfs|cifs|smb|ceph|lustre|gpfs|beegfs|afs|fuse\.)")  # prefixes of the names of network file systems
@@ -42,8 +42,9 @@ def make_sqlite_engine(url: URL, to_json: Callable[[Any], str]) -> Engine:
     file = Path(str(url.database))
     try:
         make_private_folder(file.parent)
-        # Open the file only if it is missing or unusable. Closing any descriptor releases all of this process's locks on the
-        # file, including SQLite's, and another process could then delete the write-ahead log.
+        # `os.open` creates a missing file, and raises the system's error for a file that we cannot read and write.
+        # A usable file must not be opened here: SQLite may have it open already, and closing any descriptor releases all
+        # of this process's locks on the file. Another process could then delete the write-ahead log.
         if not (file.is_file() and os.access(file, os.R_OK | os.W_OK)):
             os.close(os.open(file, os.O_CREAT | os.O_RDWR, mode=0o600))  # it contains prompts, which other users must not read
     except OSError as error:
@@ -55,7 +56,7 @@ def make_sqlite_engine(url: URL, to_json: Callable[[Any], str]) -> Engine:
     # Without an isolation level the driver starts no transactions by itself; `_begin` does.
     options = {"isolation_level": None, "timeout": BUSY_SECONDS, "cached_statements": CACHED_STATEMENTS}
     engine = create_engine(url, connect_args=options, json_serializer=to_json, hide_parameters=True, **POOL)
-    event.listen(engine, "connect", partial(_set_up, _log_pages(file)))
+    event.listen(engine, "connect", partial(_set_up, _wal_checkpoint_pages(file)))
     event.listen(engine, "begin", partial(_begin, Turnstile(file)))  # the turnstile makes writing processes take turns
     OpenFiles(file).watch(engine)  # notices if the database's files are removed or replaced
     # On a network file system, lock other machines out for as long as the engine exists.
@@ -103,17 +104,18 @@ def file_system(path: Path) -> str | None:
     return max(around)[2] if around else None
 
 
-def _log_pages(file: Path) -> int:
+def _wal_checkpoint_pages(file: Path) -> int:
+    """Return the size of the write-ahead log, in pages, at which SQLite should checkpoint it."""
     if (space := measure_space(file.parent)) is None:
-        return LOG_PAGES
-    return min(int(space.total * LOG_FRACTION / PAGE_BYTES), LOG_PAGES)
+        return MAX_WAL_PAGES
+    return min(int(space.total * WAL_DISK_FRACTION / PAGE_BYTES), MAX_WAL_PAGES)
 
 
-def _set_up(log_pages: int, connection: sqlite3.Connection, record: object) -> None:
+def _set_up(checkpoint_pages: int, connection: sqlite3.Connection, record: object) -> None:
     _use_write_ahead_log(connection)
     connection.execute("PRAGMA foreign_keys = ON")
     connection.execute("PRAGMA secure_delete = ON")  # overwrites deleted prompts; only some builds do so by default
-    connection.execute(f"PRAGMA wal_autocheckpoint = {log_pages}")
+    connection.execute(f"PRAGMA wal_autocheckpoint = {checkpoint_pages}")
     # Each connection has a cache, which any other's commit empties. The next thread fills it again from its own arena of malloc,
     # so with the default of 2 MB a process grows in steps for hours. The system caches the file anyway.
     connection.execute(f"PRAGMA cache_size = {CACHED_PAGES}")

@@ -252,8 +252,8 @@ class CallRun:
             self._reporter.begin()
         return stage.stage
 
-    def _publish(self, video: Video, artifacts: str, to: Publish) -> Published:
-        return publish(video, store=self._cache.store(artifacts), to=to)
+    def _publish(self, video: Video, artifacts: str, details: Publish) -> Published:
+        return publish(video, store=self._cache.store(artifacts), details=details)
 
     async def _keep(self, sealed: Sealed, task: Task) -> Future[int] | None:
         """Put the result into the result cache in place of the call's state, and return that write. None: it is not worth storing."""

@@ -36,7 +36,7 @@ class Images(TypedDict):
 def describe_image(job: Job) -> Image:
     """Describe the image of a completed job, without `b64_json` and `url`. The caller adds one of them."""
     enhanced_prompts = (each.get("text") for each in job.receipts if each["stage"] == "prompt_enhancer")
-    video = video_object(job, position=None)  # a completed job has no position in the queue
+    video = video_object(job, queue_position=None)  # a completed job has no position in the queue
     return Image(revised_prompt=next(enhanced_prompts, None), id=job.id, seed=video["seed"], warnings=video["warnings"])
 
 

@@ -130,9 +130,9 @@ class OperatorAct(TypedDict):
     changed: Annotated[list[str], Field(description="The ids of the changed jobs and batches.")]
 
 
-def job_object(job: Job, *, position: int | None, hold: Hold | None) -> OperatorJob:
+def job_object(job: Job, *, queue_position: int | None, hold: Hold | None) -> OperatorJob:
     return {
-        **video_object(job, position=position, hold=hold),
+        **video_object(job, queue_position=queue_position, hold=hold),
         "tenant": job.tenant,
         "key": job.key_id,
         "user": job.end_user,

@@ -227,8 +227,8 @@ def _as_made(job: Job) -> Requested:
     return {**made, "warnings": [*requested["warnings"], *changes]}
 
 
-def video_object(job: Job, *, position: int | None, hold: Hold | None = None) -> Video:
-    """Describe a job to its owner, with its `position` in the queue and the `hold` on it."""
+def video_object(job: Job, *, queue_position: int | None, hold: Hold | None = None) -> Video:
+    """Describe a job to its owner, with the `hold` on it. `queue_position` is shown only while the job is queued."""
     status = cast(Status, job.shown_status)
     progress = job.progress
     output = job.output or {}
@@ -255,7 +255,7 @@ def video_object(job: Job, *, position: int | None, hold: Hold | None = None) ->
         "stream_broken": job.is_stream_broken,
         "priority": job.priority,
         "metadata": job.metadata,
-        "queue_position": position if status == QUEUED else None,
+        "queue_position": queue_position if status == QUEUED else None,
         "queue_hold": hold,
         "current": _current_step(progress) if progress and status == IN_PROGRESS else None,
         "stages": cast("list[StageLine]", job.receipts),

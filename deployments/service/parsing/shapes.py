@@ -13,7 +13,7 @@ RATIO = re.compile(r"(\d{1,5}(?:\.\d{1,5})?) ?: ?(\d{1,5}(?:\.\d{1,5})?)", re.AS
 RESOLUTION = re.compile(r"([1-9]\d{1,3})p", re.ASCII)  # a resolution such as 720p, which gives the shorter side in pixels
 NAMED_RESOLUTIONS = {"1k": 1024, "2k": 1440, "4k": 2160}  # the shorter side in pixels
 
-Change = tuple[str, str, str]  # a field, the value that was asked for, and the size that is used instead
+Change = tuple[str, str, str]  # a field's name, the value that was asked for, and the value that is used instead
 
 
 @dataclass(frozen=True)
@@ -34,24 +34,29 @@ class Shape:
             return sizes.shaped(aspect, area=math.prod(default))
         width = round(self.short_side * max(aspect, 1))
         height = round(self.short_side / min(aspect, 1))
-        # Round each side to its nearest allowed value. If the size is out of range before or after that, search all sizes.
-        on_grid = nearest(width, sizes.widths), nearest(height, sizes.heights)
-        is_possible = sizes.covers(width, height) and sizes.covers(*on_grid)
-        return on_grid if is_possible else sizes.nearest(width, height)
+        rounded = nearest(width, sizes.widths), nearest(height, sizes.heights)
+        if sizes.covers(width, height) and sizes.covers(*rounded):
+            return rounded
+        # The requested size is beyond the pipeline's limits, or rounding has given it too many pixels.
+        # Limiting each side alone would distort the aspect ratio, so both sides are chosen together.
+        return sizes.nearest(width, height)
 
-    def changes(self, size: Size, *, slack: float = 0.0) -> list[Change]:
-        """Return the requested fields that `size` does not satisfy. `slack` is the relative tolerance for the resolution."""
+    def changes(self, size: Size, *, resolution_tolerance: float = 0.0) -> list[Change]:
+        """Compare `size` with the requested aspect ratio and resolution, and return a `Change` for each one that differs.
+
+        The aspect ratio may be off by ASPECT_TOLERANCE, and the shorter side by `resolution_tolerance`. Both are fractions.
+        """
         width, height = size
         missed: list[str] = []
         if self.aspect and not math.isclose(width, self.aspect * height, rel_tol=ASPECT_TOLERANCE):
             missed.append("aspect_ratio")
-        if self.short_side and not math.isclose(min(size), self.short_side, rel_tol=slack):
+        if self.short_side and not math.isclose(min(size), self.short_side, rel_tol=resolution_tolerance):
             missed.append("resolution")
         return [(field, self.sent[field], f"{width}x{height}") for field in missed]
 
     def check_agrees(self, size: Size) -> None:
         """Raise InvalidRequestError if the request's field `size` contradicts its aspect ratio or its resolution."""
-        for field, asked, given in self.changes(size, slack=ASPECT_TOLERANCE):
+        for field, asked, given in self.changes(size, resolution_tolerance=ASPECT_TOLERANCE):
             raise InvalidRequestError(f"{field} {asked} and size {given} disagree; leave one out", field=field)
 
 

@@ -3,7 +3,7 @@
 from typing import Any
 
 from aiprod_client import Client
-from deployments.jobs.batches import OpenLine
+from deployments.jobs.batches import PendingLine
 from tests.support.deployments.playground.actions import LOOK, expect, press, violations
 from tests.support.deployments.playground.fixtures import Open, drawing_server
 
@@ -17,7 +17,7 @@ def test_a_batch_without_a_video_shows_its_progress_and_is_cancelled_after_a_que
         row = page.get_by_role("region", name="Batches").get_by_role("listitem")
         expect(row).to_contain_text("Running: 0 of 3 made")
         store, result = server.api.storage.batches, dict[str, Any](line=1, error=None)
-        store.take_line(store.get("local", batch.id), OpenLine(1, "0", None), start=0, end=1)  # in place of a dispatcher
+        store.take_line(store.get("local", batch.id), PendingLine(1, "0", None), start=0, end=1)  # in place of a dispatcher
         store.end_lines(batch.id, [result])
         expect(row).to_contain_text("1 of 3 made")
         assert violations(page, within=".batches") == []

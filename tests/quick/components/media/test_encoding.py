@@ -130,7 +130,7 @@ def test_a_file_depends_neither_on_the_cores_nor_on_the_chunks(codec, side):
 def test_thumbnails_are_published_without_decoding_the_file(tmp_path):
     video = video_of(moving(30), Encoder(Encoding()))
     store = ArtifactStore(f"file://{tmp_path}")
-    publish(replace(video, data=b"no mp4"), store=store, to=Publish("videos/video_1/1", "video_1", "miniature", "any"))
+    publish(replace(video, data=b"no mp4"), store=store, details=Publish("videos/video_1/1", "video_1", "miniature", "any"))
     for name, decoded in zip(("thumbnail", "spritesheet"), thumbnail_and_sheet(video.data, "video/mp4"), strict=True):
         assert look_alike(*(Image.open(io.BytesIO(each)) for each in (store.get(f"videos/video_1/1/{name}"), decoded)))
 

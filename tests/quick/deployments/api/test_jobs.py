@@ -175,7 +175,7 @@ def test_warnings_stay_with_the_job_and_older_jobs_have_none(api: Api) -> None:
     assert made(api, size="96x96")["warnings"] == []
     job = api.claim()
     del job.shown["warnings"]
-    assert video_object(job, position=None)["warnings"] == []
+    assert video_object(job, queue_position=None)["warnings"] == []
     api.finish(job)
     remix = client.post(f"/v1/videos/{job.id}/remix", json={"prompt": "a blue dog"}).json()
     assert remix["warnings"] == [said.replace("cat, surfs", "dog")]

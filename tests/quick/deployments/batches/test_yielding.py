@@ -5,7 +5,7 @@ import pytest
 from deployments.autoscaling import publisher
 from deployments.autoscaling.live_work import from_text, to_text
 from deployments.autoscaling.policy import needs_of
-from deployments.jobs.batches import OpenLine
+from deployments.jobs.batches import PendingLine
 from deployments.jobs.records import Claim
 from deployments.replica.execution.stage_thread import StageThread
 from deployments.scheduling.job_priority import JobClass
@@ -38,7 +38,7 @@ def test_autoscaling_spreads_all_lines_of_a_batch_over_the_time_until_its_deadli
     create(storage.jobs, work=WORK)
     storage.jobs.finish(Claim.of(claim(storage.jobs)), {}, LINES, None)  # 8 s of the denoiser
     batch = storage.batches.get("local", world.send(["{}"] * 2025, completion_window="1h").id)
-    storage.batches.take_line(batch, OpenLine(1, "a", None), start=0, end=3)
+    storage.batches.take_line(batch, PendingLine(1, "a", None), start=0, end=3)
     for deadline in (batch.deadline, None):
         create(storage.jobs, work=WORK, deadline=deadline)
     publisher.LiveWorkPublisher(storage.live, ["miniature"], lambda family, work: told.update(text=to_text(work, at=0))).publish()

@@ -137,7 +137,7 @@ def test_calls_that_carry_uploads_are_sent_up_to_a_number_of_bytes(monkeypatch, 
 
     under_way = []
     counts = []
-    monkeypatch.setattr("deployments.dispatcher.plan_runner.MAX_SENT_BYTES", files * len(picture()))
+    monkeypatch.setattr("deployments.dispatcher.plan_runner.MAX_UPLOAD_BYTES_IN_FLIGHT", files * len(picture()))
     assert Graph().run(make_plan(image={"picture": InputImage(picture())}), admit=admit) == "result of video"
     assert max(counts) == at_once
 

@@ -25,7 +25,7 @@ from aiprod_components.tensors import Frames, Waveform
 from deployments.messages.orders import Publish
 from deployments.replica.provenance import Signer
 
-TO = Publish("videos/video_1/1", "video_1", "miniature", "ti2vid_two_stages")
+DETAILS = Publish("videos/video_1/1", "video_1", "miniature", "ti2vid_two_stages")
 PEM = serialization.Encoding.PEM
 TODAY = (-1, 30)
 # Whom a validator believes is its own affair: not being on its list says nothing against a certificate.
@@ -96,7 +96,7 @@ FILES = {
 
 
 def signed(signer, media_type):
-    return signer.sign(FILES[media_type], media_type, TO)
+    return signer.sign(FILES[media_type], media_type, DETAILS)
 
 
 def is_as_signed(data, media_type):
@@ -111,7 +111,7 @@ def is_as_signed(data, media_type):
 
 def test_a_signed_video_in_h265_is_valid_and_plays(signer):
     plain = encode_chunks([frames()], frame_rate=16.0, sound=HUM, encoder=Encoder(Encoding("h265")))
-    data = signer.sign(plain, "video/mp4", TO)
+    data = signer.sign(plain, "video/mp4", DETAILS)
     assert is_as_signed(data, "video/mp4")
     assert torch.equal(decode_video(data), decode_video(plain))
 
@@ -247,4 +247,4 @@ def test_a_broken_chain_is_refused(tmp_path, order):
 
 def test_a_file_that_is_not_media_is_refused(signer):
     with pytest.raises(ConfigError, match="cannot sign a file of video/mp4"):
-        signer.sign(b"not an mp4", "video/mp4", TO)
+        signer.sign(b"not an mp4", "video/mp4", DETAILS)

@@ -104,7 +104,7 @@ def test_each_job_asks_the_server_and_says_what_that_has_made(tmp_path: Path, mo
         asked = [{"num_frames": 7, "height": 72}] * 2 + [{}]
         jobs = [await ended(dispatcher, world.ask(number, "a ball", **fields)) for number, fields in enumerate(asked)]
         await dispatcher.__del__()
-        return [video_object(job, position=None) for job in jobs]
+        return [video_object(job, queue_position=None) for job in jobs]
 
     with running(engine := SglangDiffusion()) as server:
         made, again, exact = asyncio.run(run(World(server.url, tmp_path, monkeypatch)))
