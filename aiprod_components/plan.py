@@ -11,7 +11,7 @@ from dataclasses import dataclass, fields, is_dataclass, replace
 from functools import cache, cached_property
 from typing import Any, ClassVar, Generic, TypeVar
 
-from aiprod_components.values import Footage, FootageShape, LatentGrid, Upload, Video, VideoShape
+from aiprod_components.values import Footage, FootageShape, LatentGrid, Loss, Upload, Video, VideoShape
 
 T = TypeVar("T")
 
@@ -100,6 +100,7 @@ class Plan:
     """A list of steps in dependency order. The last one without `is_aside` produces the video.
 
     `shape` is that video's shape, if a plugin decides it. Otherwise the request knows it.
+    `losses` say what a plugin's pipeline leaves unused of its input.
     """
 
     family: str
@@ -107,6 +108,7 @@ class Plan:
     grid: LatentGrid
     steps: tuple[Step, ...]
     shape: VideoShape | None = None
+    losses: tuple[Loss, ...] = ()
 
     @property
     def output(self) -> str:

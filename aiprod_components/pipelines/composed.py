@@ -13,6 +13,7 @@ from aiprod_components.errors import InvalidRequestError, PluginError
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines.features.plugin_stages import StageUse, with_stage
 from aiprod_components.pipelines.request.mixins import AsMp4
+from aiprod_components.pipelines.request.prompt_warnings import warn_of_truncation
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.plan import OtherFamily, Plan, PlanBuilder, Step, begin_with
 from aiprod_components.values import Footage, FootageShape, InputImage, Upload, VideoShape
@@ -66,7 +67,9 @@ class Graph:
         plan = request.plan_without_plugin_stages(family)
         for upload, (field, clip) in sources.items():
             plan = begin_with(plan, clip._plan, name=field, instead_of=upload)
-        return Clip(request.finished_video, self._as_own(plan))
+        earlier = (loss for _, clip in sources.values() for loss in clip._plan.losses)
+        losses = (*earlier, *warn_of_truncation(prompt, field="prompt", family=family))
+        return Clip(request.finished_video, replace(self._as_own(plan), losses=losses))
 
     def run(self, stage: str, clip: Clip, **fields: Any) -> Clip:
         """Let a plugin's stage change a clip, whatever its `when` says. `fields` replace those of the request."""

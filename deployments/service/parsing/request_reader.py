@@ -173,7 +173,7 @@ def plan_request(
     crops = [Loss(f"{RENAMED.get(field, field)}: {loss}", field="size") for field, loss in crop_warnings(request, family)]
     parts = ((RENAMED.get(field, field), loss) for field, loss in unused_media_warnings(request))
     unread = [Loss(f"{field}: {loss}", field=field.partition(".")[0]) for field, loss in parts]
-    said = [*warnings, *crops, *unread, *request.warnings_for(family)]
+    said = [*warnings, *crops, *unread, *request.warnings_for(family), *plan.losses]
     if isinstance(request, FromImage) and request.first_frame_model not in (None, family.name):
         said += warn_of_truncation(request.prompt, field="prompt", family=families[request.first_frame_model])
     if isinstance(request, Prompted) and request.is_accelerated:

@@ -1,0 +1,97 @@
+"""Pipelines of a plugin, which chain two models and the plugin's stages. The second model is the miniature under another name."""
+
+import io
+
+import numpy as np
+import pytest
+from PIL import Image
+
+from aiprod import InvalidRequestError, VideoGenerator, VideoSettings
+from aiprod_components.architectures import make_family
+from aiprod_components.miniature import SHIPPED_WEIGHTS
+from aiprod_components.pipelines.features.moderation import with_moderation_checks
+from deployments.service.parsing.body import Body
+from deployments.service.parsing.request_reader import RequestReader
+
+SOURCE = """
+class Fields(BaseModel):
+    mood: str = ""
+    amount: int = 1
+class Brighten(Bare):
+    def run(self, frames, call):
+        yield from (piece + call.fields.amount for piece in frames)
+SMALL = {"size": "32x32", "num_inference_steps": 2}
+def animated(graph):
+    still = graph.generate("other/ti2vid_one_stage", graph.prompt + graph.fields.mood, num_frames=1, **SMALL)
+    return graph.generate("miniature/ti2vid_one_stage", graph.prompt, input_reference=still, num_frames=5, **SMALL)
+def by_other(graph):
+    return graph.generate("other/ti2vid_one_stage", graph.prompt, num_frames=65, **SMALL)
+def twice(graph):
+    still = graph.generate("miniature/ti2vid_one_stage", graph.prompt, num_frames=1, **SMALL)
+    return graph.run("brighten", graph.run("brighten", still, amount=10), amount=20)
+def redrawn(graph):
+    sketch = graph.generate("miniature/ti2vid_one_stage", graph.prompt, num_frames=9, **SMALL)
+    return graph.generate("miniature/ic_lora", graph.prompt, reference_video=sketch, control="detail", size="64x64")
+plugin = Plugin(
+    fields=Fields,
+    stages=[Stage("brighten", Brighten, takes="frames", when=lambda fields: fields.amount > 0)],
+    pipelines=[Pipeline(each.__name__, each) for each in (animated, by_other, twice, redrawn)],
+)
+"""
+
+
+@pytest.fixture
+def read(site):
+    site.add("acme", SOURCE)
+    families = {name: make_family(name, weights=str(SHIPPED_WEIGHTS), plugins=["acme"]) for name in ("miniature", "other")}
+    reader = RequestReader(families)
+    return lambda pipeline, **fields: reader.read(Body({"model": f"miniature/{pipeline}", "prompt": "a red ball", **fields}, is_json=True))
+
+
+def test_each_step_goes_to_its_own_model_and_only_the_last_clip_passes_through_the_stages(read):
+    plan = read("animated").plan
+    stages = [step.stage_id for step in plan.steps]
+    assert plan.other_families == ["other"]
+    assert stages.index("other.vae_decoder") < stages.index("vae_encoder") < stages.index("denoiser")
+    assert [stage for stage in stages if "brighten" in stage] == stages[-1:] == ["brighten"]
+    assert (plan.shape.num_frames, plan.shape.width) == (5, 32)
+
+
+def test_moderation_reads_a_prompt_that_the_pipeline_has_written(read):
+    planned = read("animated", mood=", gory")
+    checked = with_moderation_checks(planned.plan, planned.request, of_text=True, of_images=True)
+    assert checked.steps[0].call.prompts == ("a red ball", "a red ball, gory")
+    assert checked.steps[-1].inputs == ("brighten",)
+
+
+def test_a_prompt_that_one_of_the_models_would_cut_is_refused(read, monkeypatch):
+    monkeypatch.setattr(type(make_family("miniature")), "text_window", ("bytes", 20))
+    with pytest.raises(InvalidRequestError, match="other reads 20 tokens of a prompt"):
+        read("animated", mood=", in a very long mood")
+
+
+def test_a_stream_never_sends_one_models_latents_to_anothers_decoder(read):
+    plan = read("by_other", stream=True, amount=0).plan
+    assert all(step.other is not None for step in plan.steps)
+
+
+def test_a_stage_that_the_pipeline_runs_itself_is_not_added_again(site):
+    site.add("acme", SOURCE)
+    with VideoGenerator("miniature", plugins=["acme"], device="cpu") as generator:
+        one_stage = {"pipeline": "ti2vid_one_stage", "size": "32x32", "num_frames": 1, "num_inference_steps": 2}
+        plain, brightened = (
+            np.array(Image.open(io.BytesIO(generator.generate("a red ball", settings).data)).convert("RGB"))
+            for settings in (VideoSettings(**one_stage, seed=1, more={"amount": 0}), VideoSettings(pipeline="twice", seed=1))
+        )
+    assert np.array_equal(brightened, plain + 30)
+
+
+def test_a_clip_as_a_reference_gives_the_video_that_its_upload_gives(site):
+    site.add("acme", SOURCE)
+    same = {"seed": 1, "more": {"amount": 0}}
+    with VideoGenerator("miniature", plugins=["acme"], device="cpu") as generator:
+        small = VideoSettings(pipeline="ti2vid_one_stage", size="32x32", num_frames=9, num_inference_steps=2, **same)
+        sketch = generator.generate("a red ball", small)
+        by_hand = VideoSettings(pipeline="ic_lora", reference_video=sketch.data, control="detail", size="64x64", **same)
+        expected = generator.generate("a red ball", by_hand)
+        assert generator.generate("a red ball", VideoSettings(pipeline="redrawn", **same)).frames_sha256 == expected.frames_sha256
