@@ -45,7 +45,12 @@ class Unruly(Bare):
         finally:
             (marks / f"left{call.seed}").touch()
         yield from frames
-plugin = Plugin(options=Options, fields=Fields, stages=[Stage("unruly", Unruly, takes="frames", when=lambda fields: fields.act)])
+def counted(conditional, unconditional, *, scale, sigma):
+    with (Path(__file__).parents[1] / "marks/sampler steps").open("a") as steps:
+        steps.write(".")
+    return conditional
+stage = Stage("unruly", Unruly, takes="frames", when=lambda fields: fields.act)
+plugin = Plugin(options=Options, fields=Fields, stages=[stage], guiders={"counted": counted})
 """
 
 
@@ -136,13 +141,14 @@ def test_stages_and_schedulers_work_with_a_model_of_diffusers(served):
 
 
 def test_killing_a_plugins_replica_loses_nothing_and_repeats_no_denoising(served):
-    job = served.ask(SHORT | {"act": "wait", "seed": 21})
+    body = SHORT | {"seed": 21, "guider": "counted"}
+    job = served.ask(body | {"act": "wait"})
     os.kill(int(served.mark("21.*").suffix[1:]), signal.SIGKILL)
     (served.marks / "go21").touch()
-    video = served.ended(job)
-    assert served.frames(video).equal(served.frames(served.ended(served.ask(SHORT | {"seed": 21}))))
-    assert len(list(served.marks.glob("21.*"))) == 2
-    assert len([receipt for receipt in video["stages"] if receipt["stage"] == "denoiser" and not receipt["cache_hit"]]) == 1
+    frames = served.frames(served.ended(job))
+    assert len(list(served.marks.glob("21.*"))) == 2  # two replicas have run the stage
+    assert len((served.marks / "sampler steps").read_text()) == body["num_inference_steps"]
+    assert frames.equal(served.frames(served.ended(served.ask(body))))
 
 
 def test_cancelling_a_job_stops_its_stage(served):
