@@ -12,7 +12,7 @@ from PIL import Image
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines import default_pipeline, fields_of, parse_request, pipelines_of
 from aiprod_components.pipelines.request.video_request import VideoRequest
-from aiprod_components.values import InputImage
+from aiprod_components.values import InputImage, Video, VideoShape
 
 PROMPT = "waves break on black rocks"  # any prompt will do
 ONE_STAGE_PIPELINE = "ti2vid_one_stage"  # the pipeline without upsampler and refiner
@@ -39,8 +39,24 @@ def smallest_request(family: Family) -> VideoRequest:
 
 def grey_image(family: Family) -> bytes:
     """Return a PNG of the size of the family's default video."""
+    return _grey_png(family.video)
+
+
+def grey_file(video: VideoShape) -> Video:
+    """Return an mp4 of this shape, or a PNG for a single frame."""
+    if video.num_frames == 1:
+        return Video(_grey_png(video), video, "", "image/png")
+    import torch  # takes seconds, and other sample requests need none
+
+    from aiprod_components.media.output.encode import encode_chunks
+
+    frame = torch.full((1, 1, video.height, video.width, 3), 128, dtype=torch.uint8)
+    return Video(encode_chunks([frame] * video.num_frames, frame_rate=video.frame_rate), video, "")
+
+
+def _grey_png(video: VideoShape) -> bytes:
     file = io.BytesIO()
-    Image.new("RGB", (family.video.width, family.video.height), "grey").save(file, "png")
+    Image.new("RGB", (video.width, video.height), "grey").save(file, "png")
     return file.getvalue()
 
 

@@ -6,7 +6,7 @@ The planner needs the config's families and job slots. A slot is a dispatcher's 
 import json
 import math
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +21,7 @@ from aiprod_components.families.base import RANDOM_WEIGHTS, Family
 from aiprod_components.files.user_files import write_editable
 from aiprod_components.hub.repositories import is_named
 from deployments.config.defaults import DISPATCHER, with_defaults
+from deployments.config.plugins import plugin_paths, unchecked_plugins
 from deployments.config.serve_config import API_BUILDER, FAMILY_BUILDER, applications_of, load_config
 from deployments.config.settings import FamilyArgs
 from deployments.config.view import ServeConfig
@@ -74,8 +75,11 @@ def read_served(path: Path) -> ServedConfig:
     absent: dict[str, str] = {}
     for args in config.families.values():
         lacking = _lacking_files(args)
-        families[args.name], note = _family_of(args.model_copy(update=dict.fromkeys(lacking)))
-        notes = [note, *(f"{file} does not exist here; planned without {arg}" for arg, file in lacking.items())]
+        # A plugin's stages are planned by their declarations, so its files need not be here.
+        of_plugins = {place: path for place, path in plugin_paths(dict(args)).items() if not path.exists()}
+        family, note = _family_of(args.model_copy(update=dict.fromkeys([*lacking, "plugins"] if of_plugins else lacking)))
+        families[args.name] = replace(family, plugins=unchecked_plugins(dict(args))) if of_plugins else family
+        notes = [note, *(f"{file} does not exist here; planned without {arg}" for arg, file in (lacking | of_plugins).items())]
         if any(notes):
             absent[args.name] = "; ".join(filter(None, notes))
     slots = config.total_slots

@@ -60,7 +60,9 @@ def networks_in(family: Family, stage: str) -> list[StageNetwork]:
 
 
 def weight_bytes(family: Family, stage: str) -> int:
-    """Add up a stage's weights in bfloat16, unless they are quantized."""
+    """Add up a stage's weights in bfloat16, unless they are quantized. For a plugin's stage, return all the GPU memory that it declares."""
+    if stage in family.plugins.stage_names:
+        return round(family.plugins.find_stage(stage)[1].gpu_gb * 1e9)
     names = filter(family.has, family.networks_of(stage))
     return sum(StageNetwork(family, stage, name).weight_bytes() for name in names)
 
@@ -128,7 +130,7 @@ def is_streamed(family: Family, stage: str) -> bool:
 def resident_bytes(family: Family, stage: str) -> float:
     """Estimate the bytes of weights that a stage has on its GPU, with the family's options."""
     if stage in family.plugins.stage_names:
-        return family.plugins.find_stage(stage)[1].gpu_gb * 1e9
+        return weight_bytes(family, stage)
     if stage in family.missing_weights or stage not in family.architecture.stages:
         return 0.0
     names = filter(family.has, family.networks_of(stage))

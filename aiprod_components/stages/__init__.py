@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from aiprod_components.errors import CheckpointError, ConfigError
 from aiprod_components.families.architecture import StageCode
 from aiprod_components.families.base import Family
-from aiprod_components.stage_table import STAGES
+from aiprod_components.stage_table import STAGES, pool_of
 
 if TYPE_CHECKING:
     import torch
@@ -29,6 +29,13 @@ def stages_of(family: Family) -> tuple[str, ...]:
     code_by_stage = family.architecture.stages
     built_in = (stage for stage in STAGES if stage in code_by_stage and code_by_stage[stage].exists(family))
     return *built_in, *family.plugins.stage_names
+
+
+def needs_gpu(family: Family, stage: str) -> bool:
+    """Return whether a stage is too heavy for the CPU. A plugin's stage says so by its `gpu_gb`."""
+    if stage in family.plugins.stage_names:
+        return family.plugins.find_stage(stage)[1].gpu_gb > 0
+    return not pool_of(stage).is_light
 
 
 def stages_on_ranks(family: Family, stages: Iterable[str]) -> list[str]:

@@ -91,3 +91,38 @@ def example(tmp_path_factory):
     with plugin_site(tmp_path_factory.mktemp("site")) as made:
         made.add_example()
         yield {"example": {"logos": str(logos)}}
+
+
+# For planners: stages with and without a GPU, which run always or on request. Building any of them fails the test.
+PLACED = """
+class Options(BaseModel):
+    weights: Path | None = None
+    own: Path = Path(__file__)
+    sizes: list[int] = []
+class Fields(BaseModel):
+    sharpen: bool = False
+class Unbuilt:
+    def __init__(self, options, device):
+        raise AssertionError("a planner has built a plugin's class")
+def redrawn(graph):
+    sketch = graph.generate("other/ti2vid_one_stage", graph.prompt, size="64x64", num_frames=5, num_inference_steps=2)
+    return graph.generate(f"{graph.model}/ic_lora", graph.prompt, reference_video=sketch, control="detail", size="64x64")
+def plain(graph):
+    return graph.generate(f"{graph.model}/ti2vid_one_stage", graph.prompt, size="32x32", num_frames=5, num_inference_steps=2)
+plugin = Plugin(
+    options=Options,
+    fields=Fields,
+    stages=[
+        Stage("tuner", Unbuilt, takes="latents", gpu_gb=2, cost=3),
+        Stage("sharpener", Unbuilt, takes="frames", gpu_gb=10, when=lambda fields: fields.sharpen),
+        Stage("stamper", Unbuilt, takes="frames", cost=6),
+    ],
+    pipelines=[Pipeline("redrawn", redrawn), Pipeline("plain", plain)],
+)
+"""
+
+
+@pytest.fixture
+def acme(site):
+    """The plugin PLACED, installed as `acme`."""
+    site.add("acme", PLACED)

@@ -10,15 +10,16 @@ share a GPU, and the config says it in other ways:
 """
 
 import json
+import math
 from collections.abc import Mapping, Sequence
 from typing import Any
 
 from aiprod.capacity.layouts.layout import MAX_THREADS, Deployment, Layout
 from aiprod.capacity.layouts.sizes import equal_fraction
 from aiprod.capacity.pools import POOL_LABEL
-from aiprod_components.stage_table import SAMPLING_STAGES, STAGES
+from aiprod_components.stage_table import SAMPLING_STAGES, pool_of
 from deployments.config.autoscaling import POLICY
-from deployments.config.defaults import DEFAULTS, FAMILY, FAMILY_BUILDER, MAX_BATCH_SIZE, SHARED, SHARED_BUILDER
+from deployments.config.defaults import DEFAULTS, FAMILY, FAMILY_BUILDER, MAX_BATCH_SIZE, SHARED, SHARED_BUILDER, default_options
 from deployments.config.placement import ONE_NODE
 from deployments.replica.gpu.choice import GPUS, KEEP_VISIBLE, VAE_MEMORY
 
@@ -51,7 +52,7 @@ def machine_applications(layout: Layout, gpus: Sequence[int], *, threads: int) -
     `gpus[i]` is the machine's index of the layout's GPU number i.
     """
     # A deployment's `replicas` has its number of replicas in each GPU pool, and `count` is the total.
-    placed = [each for each in layout.deployments if each.replicas]  # the deployments that run on a GPU
+    placed = [each for each in layout.deployments if each.replicas and not each.is_on_cpu]  # the deployments that run on a GPU
     no_gpu_is_shared = all(each.gpus == 1 for each in placed)
     uses_all_gpus_of_one_kind = len(layout.pools) == 1 and layout.pools[0].max_gpus == len(gpus)
     # All deployments on GPUs must list their GPUs, unless Ray may choose. Ray chooses if there is only one GPU, if the GPUs
@@ -101,7 +102,7 @@ def cluster_applications(
     """Return applications for nodes that are labelled as the layout's pools.
 
     With `scales`, and unless the layout is fixed, replicas follow the work, and the GPUs of a pool move between its models.
-    What needs no GPU runs in `cpu_pool`, or anywhere.
+    What the layout gives no pool runs in `cpu_pool`, or anywhere.
     """
     scales = scales and not layout.is_fixed
     exchanged = _exchanged_gpus(layout)
@@ -120,6 +121,8 @@ def cluster_applications(
             own["max_replicas_per_node"] = len(each.positions)
         elif 0 < each.gpus < 1:
             own["max_replicas_per_node"] = 1
+        elif each.is_on_cpu:
+            own["max_replicas_per_node"] = _per_node(each, layout)
         if scales:
             is_held = not exchanged.keys().isdisjoint(each.replicas)
             options[each.name] = {"autoscaling_config": _scaling(each, layout, is_held=is_held), **own}
@@ -152,6 +155,15 @@ def _exchanged_gpus(layout: Layout) -> dict[str, Options]:
     return exchanged
 
 
+def _nodes_of(deployment: Deployment, layout: Layout) -> int:
+    return sum(pool.max for pool in layout.pools if pool.name in deployment.replicas)
+
+
+def _per_node(deployment: Deployment, layout: Layout) -> int:
+    """Return how many replicas of a stage without a GPU each node has RAM and cores for."""
+    return math.ceil(deployment.count / _nodes_of(deployment, layout))
+
+
 def _scaling(deployment: Deployment, layout: Layout, *, is_held: bool) -> Options:
     """Return the `autoscaling_config`. `is_held`: its pool keeps all GPUs, also without work.
 
@@ -162,6 +174,8 @@ def _scaling(deployment: Deployment, layout: Layout, *, is_held: bool) -> Option
     if is_held and deployment.swaps_gpus:
         return {"min_replicas": 1, "max_replicas": gpus, **NO_DELAYS}
     maximum = count if deployment.swaps_gpus else max(gpus, 1)
+    if deployment.is_on_cpu:
+        maximum = _per_node(deployment, layout) * _nodes_of(deployment, layout)
     if not deployment.busy:  # it starts with its first call
         return {"min_replicas": 0, "initial_replicas": 0, "max_replicas": maximum, **DELAYS}
     return {"min_replicas": 1, "max_replicas": maximum, **DELAYS}
@@ -172,7 +186,8 @@ def _options(deployment: Deployment, layout: Layout, *, threads: int, is_single:
     options = _on_cpu(threads)
     if not deployment.replicas:
         return options
-    options["ray_actor_options"]["num_gpus"] = 1 if deployment.gpus == 1 else deployment.gpus
+    if not deployment.is_on_cpu:
+        options["ray_actor_options"]["num_gpus"] = 1 if deployment.gpus == 1 else deployment.gpus
     if deployment.ranks > 1:
         options["placement_group_bundles"] = [{"CPU": REPLICA_CPUS, "GPU": 1}] * deployment.ranks
         options["placement_group_strategy"] = ONE_NODE
@@ -182,7 +197,7 @@ def _options(deployment: Deployment, layout: Layout, *, threads: int, is_single:
         _variables(options)[VAE_MEMORY] = f"{deployment.budget / 1e9:.3f}"
     if deployment.batch is not None and deployment.batch < MAX_BATCH_SIZE:
         options["user_config"]["batch"] = deployment.batch
-    defaults = DEFAULTS[_served_as(deployment, layout)[1]]
+    defaults = default_options(_served_as(deployment, layout)[1])
     accepted = accepted_calls(deployment, layout, is_single=is_single)
     if accepted != defaults["max_ongoing_requests"]:
         options["max_ongoing_requests"] = accepted
@@ -204,7 +219,7 @@ def accepted_calls(deployment: Deployment, layout: Layout, *, is_single: bool) -
     stage = deployment.stage_ids[0].stage
     if is_single and stage in SAMPLING_STAGES:
         return layout.slots
-    return STAGES[stage].max_ongoing + deployment.ranks - 1
+    return pool_of(stage).max_ongoing + deployment.ranks - 1
 
 
 def _served_as(deployment: Deployment, layout: Layout) -> tuple[str, str]:

@@ -3,15 +3,16 @@
 The input is a rehearsal: a run of the request without weights, which counts its kernels (`capacity/rehearsal`).
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.layouts.costs import USUAL_BATCH, CallCost
 from aiprod.capacity.rehearsal.runner import Rehearsal, StageNeeds
 from aiprod.capacity.simulation.graph import sampling_of
-from aiprod.capacity.timing.exchanges import Parallelism, decoding_seconds
+from aiprod.capacity.timing.exchanges import Parallelism, decoding_seconds, sharing_of
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.families.base import Family
+from aiprod_components.plan import Plan
 from aiprod_components.stage_table import SAMPLING_STAGES
 from aiprod_components.stages.distributed.subgroup_sizes import subgroup_sizes
 from deployments.jobs.work import graph_of
@@ -29,18 +30,21 @@ def queued_seconds(family: Family, stage: str, needs: StageNeeds, gpu: GPUKind) 
     return max(needs.gpu_seconds(gpu), needs.launch_seconds(gpu) / batch_size)
 
 
-def calls_of(family: Family, rehearsal: Rehearsal, gpus: Sequence[GPUKind], sharing: Parallelism) -> tuple[CallCost, ...]:
-    """Return the cost of each call of a rehearsed plan, on each of these GPUs and for each possible number of ranks.
+def calls_of(plan: Plan, rehearsals: Mapping[str, Rehearsal], gpus: Sequence[GPUKind], *, with_ranks: bool) -> tuple[CallCost, ...]:
+    """Return the cost of each call of a rehearsed plan, on each of these GPUs, and `with_ranks` for each possible number of ranks.
 
-    `sharing` says how the family divides a sampler step among ranks.
+    `rehearsals` has the rehearsal of each family that runs some of the plan's steps.
     """
-    plan = rehearsal.plan
-    # The numbers of ranks, above 1, on which a call may run. `sharing.sizes` lists how many ranks a replica may have.
-    # The replica may give the call all of its ranks, or only a subgroup.
-    sizes = sorted({size for count in sharing.sizes for size in subgroup_sizes(count)} - {1})
+    # How each family divides a sampler step among ranks.
+    sharings = {name: sharing_of(each.family) if with_ranks else Parallelism() for name, each in rehearsals.items()}
     calls: list[CallCost] = []
     for task, step in zip(graph_of(plan).tasks, plan.steps, strict=True):
-        needs = rehearsal.steps[step.name]
+        family = rehearsals[task.family].family
+        needs = rehearsals[task.family].steps[step.name]
+        sharing = sharings[task.family]
+        # The numbers of ranks, above 1, on which a call may run. `sharing.sizes` lists how many ranks a replica may have.
+        # The replica may give the call all of its ranks, or only a subgroup.
+        sizes = sorted({size for count in sharing.sizes for size in subgroup_sizes(count)} - {1})
         on_ranks: dict[str, dict[int, float]] = {}  # the call's relative time, by kind of GPU and by number of ranks
         # Samplers can run on several ranks, and so can the VAE decoder of a family that supports it.
         takes_ranks = task.stage in SAMPLING_STAGES or (type(step.call) is DecodeVideo and family.sharing_error(task.stage) is None)
@@ -54,6 +58,7 @@ def calls_of(family: Family, rehearsal: Rehearsal, gpus: Sequence[GPUKind], shar
             on_ranks[gpu.timing_key] = {size: each / (needs.seconds(gpu) or each) for size, each in seconds.items()}
         cost = CallCost(
             stage=task.stage,
+            family=None if step.other is None else task.family,
             inputs=task.inputs,
             steps=sampling_of(step.call)[0],  # the number of sampler steps
             units=task.units,

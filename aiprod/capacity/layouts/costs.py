@@ -47,6 +47,7 @@ class StageCost(Strict):
     buffers       bytes of RAM for frames and uploads
     loras         bytes of LoRAs that stay on the GPU between calls
     host_loras    bytes of LoRAs that are cached in RAM
+    is_on_cpu     whether it needs no GPU; it then computes on the CPU, unless it joins a shared process
     """
 
     networks: Mapping[str, float]
@@ -57,6 +58,7 @@ class StageCost(Strict):
     buffers: float = 0.0
     loras: float = 0.0
     host_loras: float = 0.0
+    is_on_cpu: bool = False
 
     @property
     def weights(self) -> float:
@@ -78,6 +80,7 @@ def stage_cost(
     ways: Iterable[RunMode],
     *,
     resident: float,
+    is_on_cpu: bool = False,
     **more: float,
 ) -> StageCost:
     """Return the cost of a stage that keeps the `resident` fraction of its `stored` networks on the GPU."""
@@ -85,6 +88,7 @@ def stage_cost(
         networks={name: resident * size for name, size in stored.items()},
         ways=tuple(ways),
         offloaded=offloaded_bytes(stage, sum(stored.values())) if resident < 1 else 0.0,
+        is_on_cpu=is_on_cpu,
         **more,
     )
 
@@ -108,6 +112,7 @@ class Variant(Strict):
 class CallCost(Strict):
     """The time of one call of a request. Its three mappings are keyed by the GPU model (`GPUKind.timing_key`).
 
+    family    the model whose stage it calls, if that is not the request's
     inputs    the positions, among the request's calls, of those that it waits for
     steps     its sampler steps
     units     its units of work
@@ -120,6 +125,7 @@ class CallCost(Strict):
     """
 
     stage: str
+    family: str | None = None
     inputs: tuple[int, ...] = ()
     steps: int = 1
     units: float = 0.0

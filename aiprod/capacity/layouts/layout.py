@@ -35,7 +35,7 @@ class StageId(NamedTuple):
 
 @dataclass(frozen=True)
 class Deployment:
-    """A planned Serve deployment. Each GPU runs at most one of its replicas.
+    """A planned Serve deployment. Each GPU runs at most one of its replicas, unless they compute on the CPU.
 
     A GPU may also run replicas of other deployments. For example, a VAE decoder may borrow one of the GPUs that a
     multi-GPU denoiser has reserved.
@@ -43,7 +43,7 @@ class Deployment:
     stage_ids    the stages that the deployment serves: the same stage of one or more families, or all stages of a
                  shared process
     replicas     the number of replicas, by the name of the GPU pool; empty for a stage whose weights are missing
-    gpus         Ray's `num_gpus` for a replica; 0 if the replica borrows a GPU of a multi-GPU replica
+    gpus         Ray's `num_gpus` for a replica; 0 if the replica needs no GPU, or borrows one of a multi-GPU replica
     busy         the fraction of the time for which a replica uses its GPU
     gpu_indices  the GPUs that the replicas run on; the GPUs of all the user's pools are numbered consecutively
     swaps_gpus   whether autoscaling can move a pool's GPUs between this deployment and other deployments
@@ -73,6 +73,11 @@ class Deployment:
     def count(self) -> int:
         return sum(self.replicas.values())
 
+    @property
+    def is_on_cpu(self) -> bool:
+        """Whether its replicas run on the nodes of a GPU pool, but use no GPU."""
+        return bool(self.replicas) and not self.gpus and not self.positions
+
 
 @dataclass(frozen=True)
 class Layout:
@@ -88,7 +93,7 @@ class Layout:
     bottleneck  the stage that limits the throughput, or HOST_BOTTLENECK
     limit       why `use` is below TARGET_GPU_UTILIZATION, or None
     moves       whether weights are swapped between a GPU and RAM
-    cores       the CPU cores needed to encode the video files
+    cores       the CPU cores needed to encode the video files, and for stages without a GPU
     slots       how many jobs must run at once to keep the GPUs busy
     is_fixed    whether all replicas always run, without autoscaling: on one machine, and for a latency goal
     """

@@ -172,10 +172,11 @@ def _networks(costs: Iterable[StageCost]) -> dict[str, float]:
 
 
 def stage_processes(stages: Mapping[StageId, StageCost]) -> list[Process]:
-    """Return a process for each stage. Models share one where the networks are equal."""
+    """Return a process for each stage that needs a GPU. Models share one where the networks are equal."""
     equal: dict[tuple[str, ...], dict[StageId, StageCost]] = {}
     for stage_id, cost in stages.items():
-        equal.setdefault((stage_id.stage, *cost.networks), {})[stage_id] = cost
+        if not cost.is_on_cpu:
+            equal.setdefault((stage_id.stage, *cost.networks), {})[stage_id] = cost
     return [Process(str(next(iter(each))), each) for each in equal.values()]
 
 

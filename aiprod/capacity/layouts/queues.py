@@ -23,17 +23,18 @@ def requests_of(costs: Costs) -> list[tuple[ModelCost, RequestCost]]:
 
 def queueing_model_of(costs: Costs, layout: Layout, *, seed: int = 0) -> Model:
     """Return the queueing model of a layout, with all of its replicas running. `Model` is the simulator's input, not a video model."""
-    deployments = [_SimulatedDeployment(each, costs, layout) for each in layout.deployments if each.gpu_indices]
+    deployments = [_SimulatedDeployment(each, costs, layout) for each in layout.deployments if each.gpu_indices or each.is_on_cpu]
     # For each stage: the index of its queue in the model, and the description of its deployment.
     by_stage = {stage_id: (number, each) for number, each in enumerate(deployments) for stage_id in each.process.stages}
     jobs: list[tuple[StageVisit, ...]] = []  # for each typical request: the visits that it makes
+    # Some models have two transformers. With the option `split`, each is a stage, so a denoiser call becomes two
+    # calls. `model.second` is the fraction of the sampling that the second transformer does.
+    second_fractions = {model.name: model.second for model in costs.models if "split" in layout.options[model.name]}
     for model, request in requests_of(costs):
-        # Some models have two transformers. With the option `split`, each is a stage, so a denoiser call becomes two
-        # calls. `model.second` is the fraction of the sampling that the second transformer does.
-        calls = _split(request.calls, model.second) if "split" in layout.options[model.name] else request.calls
+        calls = _split(request.calls, second_fractions, own=model.name)
         visits: list[StageVisit] = []
         for call in calls:
-            stage_id = StageId(model.name, call.stage)
+            stage_id = StageId(call.family or model.name, call.stage)
             queue_index, deployment = by_stage[stage_id]
             visits.append(deployment.visit(queue_index, stage_id, call))
         jobs.append(tuple(visits))
@@ -52,7 +53,7 @@ class _SimulatedDeployment:
         self.process = Process(deployment.name, stages, is_shared=deployment.is_shared)
         self._deployment = deployment
         self._layout = layout
-        self._gpu = layout.gpu_kinds[deployment.gpu_indices[0]]
+        self._gpu = layout.gpu_kinds[0 if deployment.is_on_cpu else deployment.gpu_indices[0]]
         self._is_shared_group = self.process.is_shared and deployment.ranks > 1  # several stages share one multi-GPU replica
         if self._is_shared_group:
             (model,) = costs.models
@@ -70,7 +71,7 @@ class _SimulatedDeployment:
             deployment.name,
             deployment.count,
             accepts=accepted_calls(deployment, self._layout, is_single=self._layout.is_fixed and deployment.count == 1),
-            batch=1 if self._is_shared_group else deployment.batch or MAX_BATCH_SIZE,
+            batch=1 if self._is_shared_group or deployment.is_on_cpu else deployment.batch or MAX_BATCH_SIZE,
             seats=tuple(ReplicaGPUs(gpus, speeds[self._layout.gpu_kinds[gpus[0]]]) for gpus in groups),
             is_shared=self.process.is_shared,
             min_ranks=MIN_RANKS if ranks > 1 and not self._is_shared_group else None,
@@ -118,13 +119,13 @@ class _SimulatedDeployment:
         return max(self.process.time_on(gpu, self._budget_on(gpu)).total, MIN_SECONDS)
 
 
-def _split(calls: Sequence[CallCost], second: float) -> list[CallCost]:
-    """Return the calls with each sampling divided between two stages, of which the second has this fraction."""
+def _split(calls: Sequence[CallCost], second_fractions: Mapping[str, float], *, own: str) -> list[CallCost]:
+    """Return the calls of a request to the model `own`, with each sampling of a split model divided between its two stages."""
     divided: list[CallCost] = []
     moved: list[int] = []  # where each call's result is among them
     for call in calls:
         whole = call.model_copy(update={"inputs": tuple(moved[each] for each in call.inputs)})
-        if call.stage == "denoiser":
+        if call.stage == "denoiser" and (second := second_fractions.get(call.family or own)) is not None:
             rest = _part_of(whole, second).model_copy(update={"stage": "denoiser_2", "inputs": (len(divided),)})
             divided += [_part_of(whole, 1 - second), rest]
         else:

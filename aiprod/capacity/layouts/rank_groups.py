@@ -161,7 +161,13 @@ def _sizes_of(sampler: Process, models: Mapping[str, ModelCost], gpu: GPUKind) -
     model = models[stage_id.family]
     # With `split`, the calls of both halves are those of the denoiser.
     stages = {stage_id.stage, stage_id.stage.removesuffix("_2")}
-    calls = [call for request in model.requests for call in request.calls if call.stage in stages]
+    calls = [
+        call
+        for each in models.values()
+        for request in each.requests
+        for call in request.calls
+        if call.stage in stages and (call.family or each.name) == model.name
+    ]
     cost = sampler.stages[stage_id]
     if (
         gpu.copy_seconds(cost.streamed) > MAX_TIME_FRACTION * cost.ways[0].seconds[gpu.timing_key]

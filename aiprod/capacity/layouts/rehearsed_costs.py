@@ -21,6 +21,7 @@ from aiprod_components.devices.vae_memory import MIN_BUDGET_BYTES, MemoryBudget
 from aiprod_components.families.base import Family
 from aiprod_components.families.weight_sizes import stored_fractions
 from aiprod_components.models.tile_choice import WORKSPACE_FACTOR
+from aiprod_components.pipelines.features.first_frame import plan_video
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.stage_table import VAE_STAGES
 from aiprod_components.stages.vae_memory import budget_on_own_gpu
@@ -32,12 +33,18 @@ SMALL_VAE_FRACTION = 1 / 12
 
 @dataclass(frozen=True)
 class RehearsedRequest:
-    """Holds a typical request and its rehearsal."""
+    """Holds a typical request, and the rehearsal of the steps that one family runs for it."""
 
     request: VideoRequest
     rehearsal: Rehearsal
     fraction: float = 1.0  # this request's fraction of all requests
     body: Mapping[str, Any] = field(default_factory=dict[str, Any])  # the JSON body that `request` was parsed from
+    others: Sequence[Rehearsal] = ()  # of the other families that run steps of its plan
+
+    @property
+    def rehearsals(self) -> dict[str, Rehearsal]:
+        """The rehearsals of all steps, by family."""
+        return {each.family.name: each for each in (self.rehearsal, *self.others)}
 
 
 def rehearse_models(
@@ -73,13 +80,15 @@ def rehearse_work(
     planned = plan_requests(requests, families)
     # `planned` has the given requests first, and then default videos, which get an empty body.
     bodies = chain((body for body, _ in requests), repeat(dict[str, Any]()))
-    named = list(zip(planned, bodies, strict=False))
-    works: list[ModelWork] = []
-    for args, family in zip(models, families, strict=True):
-        own = [(each, fraction, body) for (each, fraction), body in named if each.family.name == family.name]
-        done = [RehearsedRequest(each.request, Rehearsal(family, each.plan, largest), fraction, body) for each, fraction, body in own]
-        works.append(work_of(args, family, done, gpus, with_ranks=with_ranks))
-    return works
+    by_name = {family.name: family for family in families}
+    done: dict[str, list[RehearsedRequest]] = {name: [] for name in by_name}  # the requests for which each family runs steps
+    for (each, fraction), body in zip(planned, bodies, strict=False):
+        names = (each.family.name, *each.plan.other_families)
+        rehearsals = {name: Rehearsal(by_name[name], each.plan, largest, skips_others=True) for name in names}
+        for name in names:
+            others = [rehearsals[other] for other in names if other != name]
+            done[name].append(RehearsedRequest(each.request, rehearsals[name], fraction, body, others))
+    return [work_of(args, family, done[family.name], gpus, with_ranks=with_ranks) for args, family in zip(models, families, strict=True)]
 
 
 def work_of(
@@ -106,22 +115,29 @@ def work_of(
         working = min(stages["vae_decoder"].ways[-1].working, MIN_BUDGET_BYTES)
         way = RunMode(working=working, seconds=encoder.ways[0].seconds)
         stages["vae_encoder"] = replace(encoder, ways=(way,))
-    largest = max((each.request.video for each in requests), key=lambda video: video.pixels)
+    own = [each for each in requests if each.rehearsal.plan.family == family.name]  # for the others, it only runs some steps
+    largest = max((each.request.video for each in own), key=lambda video: video.pixels)
     video = f"{largest.width}x{largest.height}x{largest.num_frames}"
     sharing = sharing_of(family) if with_ranks else Parallelism()
     timed = [gpu for gpu in _timed(gpus) if any(gpu.timing_key == each.timing_key for each in gpus)]
-    costs = [RequestCost(body=each.body, share=each.fraction, calls=calls_of(family, each.rehearsal, timed, sharing)) for each in requests]
+    costs = [
+        RequestCost(body=each.body, share=each.fraction, calls=calls_of(each.rehearsal.plan, each.rehearsals, timed, with_ranks=with_ranks))
+        for each in own
+    ]
     return ModelWork(args, family, stages, _second_fraction(family, requests), video, tuple(costs), sharing.sizes, sharing.halved)
 
 
 def _with_vae(family: Family, requests: Sequence[RehearsedRequest], gpus: Sequence[GPUKind]) -> Iterator[RehearsedRequest]:
     """Yield each tiny-decoder request again with the full VAE, for its memory only: any client may ask for an exact video."""
+    largest = max(gpus, key=lambda gpu: gpu.memory_gb)
     for each in requests if family.tiny_decoder is not None else ():
-        plan = each.request.plan(family)
-        *earlier, last = plan.steps
-        if isinstance(last.call, DecodeTiny):
-            exact = replace(plan, steps=(*earlier, replace(last, call=DecodeVideo(**vars(last.call)))))
-            yield RehearsedRequest(each.request, Rehearsal(family, exact, max(gpus, key=lambda gpu: gpu.memory_gb)), fraction=0.0)
+        plan = each.rehearsal.plan
+        if any(isinstance(step.call, DecodeTiny) for step in plan.steps):
+            steps = (
+                replace(step, call=DecodeVideo(**vars(step.call))) if isinstance(step.call, DecodeTiny) else step for step in plan.steps
+            )
+            exact = Rehearsal(family, replace(plan, steps=tuple(steps)), largest, skips_others=True)
+            yield RehearsedRequest(each.request, exact, fraction=0.0)
 
 
 def _timed(gpus: Sequence[GPUKind]) -> list[GPUKind]:
@@ -165,7 +181,8 @@ def _second_fraction(family: Family, requests: Sequence[RehearsedRequest]) -> fl
     split = with_options(family, {"split": True})
     units = {"denoiser": 0.0, "denoiser_2": 0.0}
     for each in requests:
-        for task in graph_of(each.request.plan(split)).tasks:
-            if task.stage in units:
+        families = {name: rehearsal.family for name, rehearsal in each.rehearsals.items()} | {family.name: split}
+        for task in graph_of(plan_video(each.request, family=families[each.rehearsal.plan.family], families=families)).tasks:
+            if task.family == family.name and task.stage in units:
                 units[task.stage] += each.fraction * task.units
     return units["denoiser_2"] / (sum(units.values()) or 1)

@@ -113,6 +113,8 @@ def _line_of(deployment: Deployment, choice: LayoutChoice) -> str:
     line = f"  {deployment.name}: {where}"
     if deployment.ranks > 1:
         line += f", {deployment.ranks} ranks each"
+    if deployment.is_on_cpu:
+        line += ", without a GPU"
     if choice.source is not None:
         line += f", {deployment.busy:.0%} busy"
     if choice.layout.form == "pools" and len(deployment.stage_ids) > 1:

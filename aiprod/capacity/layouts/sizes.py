@@ -11,6 +11,7 @@ from itertools import accumulate, islice
 from aiprod.capacity.gpus import format_bytes
 from aiprod.capacity.layouts.arrangements import remove_surplus_replicas
 from aiprod.capacity.layouts.costs import ModelCost, Variant
+from aiprod.capacity.layouts.cpu_stages import CPUStage, find_cpu_stages
 from aiprod.capacity.layouts.layout import HOST_BOTTLENECK, MAX_THREADS, TARGET_GPU_UTILIZATION, Deployment, Layout, Machine, StageId
 from aiprod.capacity.layouts.processes import JOBS_PER_GPU, Process
 from aiprod.capacity.layouts.throughput import Assignment, GPUSupply, SteadyState
@@ -49,9 +50,12 @@ def size_layout(
     Stages with little work need fewer replicas than they have in `full`. Their surplus replicas are removed first.
     """
     steady_state = remove_surplus_replicas(full)
-    # The CPU seconds to encode one video. The keys of `steady_state.seconds` are the processes.
-    host_seconds = sum(each.host_seconds for each in steady_state.seconds)
-    cores = _given_cores(steady_state) if machine is None else machine.cores  # the cores available for encoding
+    model_variants = list(zip(models, variants, strict=True))
+    stages = {StageId(model.name, stage): cost for model, variant in model_variants for stage, cost in variant.stages.items()}
+    cpu_stages = find_cpu_stages(stages, steady_state, supplies[0].gpu_kind)
+    # The CPU seconds to encode one video, and of stages without a GPU. The keys of `steady_state.seconds` are the processes.
+    host_seconds = sum(each.host_seconds for each in steady_state.seconds) + sum(each.cpu_seconds for each in cpu_stages)
+    cores = _given_cores(steady_state, cpu_stages) if machine is None else machine.cores  # the cores available for encoding
     period = max(steady_state.period, host_seconds / cores)  # seconds between two videos, limited by the GPUs or by encoding
     total_speed = sum(each.count * each.speed for each in supplies)
     gpu_bound_utilization = steady_state.computing / total_speed  # GPU utilization, if encoding keeps up
@@ -65,24 +69,27 @@ def size_layout(
     if gpu_bound_utilization < TARGET_GPU_UTILIZATION:
         limits.append(group_limit if has_groups else _memory_limit(steady_state, supplies, machine))
     if utilization < min(TARGET_GPU_UTILIZATION, gpu_bound_utilization) and period > steady_state.period:
-        limits.append(f"the host: encoding needs {needed_cores:.1f} cores, and has {cores:g}")
+        busy = "".join(f" with {each.stage_id}" for each in cpu_stages if each.seconds)
+        limits.append(f"the host: encoding{busy} needs {needed_cores:.1f} cores, and has {cores:g}")
 
-    model_variants = list(zip(models, variants, strict=True))
     # List the deployments in the order of the models and their stages.
-    order = [StageId(model.name, stage) for model, variant in model_variants for stage in variant.stages]
+    order = list(stages)
     processes = sorted(steady_state.seconds, key=lambda each: order.index(next(iter(each.stages))))
     deployments = [_deployment(each, steady_state, full, supplies, period=period) for each in processes]
+    deployments += [each.deployment(period) for each in cpu_stages]
     is_shared = all(each.is_shared for each in processes)
     if not is_shared:
         unloaded = [StageId(model.name, stage) for model in models for stage in model.unloaded]
         deployments += [Deployment(str(stage_id), (stage_id,), {}, gpus=0, busy=0) for stage_id in unloaded]
     gpus = sum(assignment.count for assignment in steady_state.assignments)
+    pools = sorted({assignment.pool for assignment in steady_state.assignments})
+    jobs_on_cpus = sum(each.replicas(period) for each in cpu_stages if each.cpu_seconds)
     return Layout(
         form="shared" if is_shared else "pools",
         families=tuple({**model.args, **variant.options} for model, variant in model_variants),
         options={model.name: variant.options for model, variant in model_variants},
         videos={model.name: model.video for model in models if model.video},
-        pools=tuple(_pool(name, steady_state, full) for name in sorted({assignment.pool for assignment in steady_state.assignments})),
+        pools=tuple(_pool(name, steady_state, full, cpu_stages, period=period) for name in pools),
         gpu_kinds=tuple(each.gpu_kind for each in supplies for _ in range(each.count)),
         unused=_unused(steady_state, supplies),
         deployments=tuple(deployments),
@@ -92,7 +99,7 @@ def size_layout(
         limit="; ".join(limits) or None,
         moves=any(each.moves_on(assignment.supply.gpu_kind) for assignment in steady_state.assignments for each in assignment.processes),
         cores=needed_cores,
-        slots=max(JOBS_PER_GPU * gpus + math.ceil(min(needed_cores, gpus)), BATCH_SLOTS),
+        slots=max(JOBS_PER_GPU * gpus + math.ceil(min(needed_cores, gpus)), BATCH_SLOTS) + jobs_on_cpus,
         is_fixed=machine is not None,
     )
 
@@ -104,9 +111,14 @@ def _unused(steady_state: SteadyState, supplies: Sequence[GPUSupply]) -> dict[st
     return {name: count for name, count in left.items() if count}
 
 
-def _given_cores(steady_state: SteadyState) -> float:
+def _given_cores(steady_state: SteadyState, cpu_stages: Sequence[CPUStage]) -> float:
     """Return the cores beside the GPUs that decode; infinity where the planner chooses them."""
-    assignments = [assignment for assignment in steady_state.assignments if any(each.host_seconds for each in assignment.processes)]
+    pools = {each.pool for each in cpu_stages if each.cpu_seconds}
+    assignments = [
+        assignment
+        for assignment in steady_state.assignments
+        if assignment.pool in pools or any(each.host_seconds for each in assignment.processes)
+    ]
     return sum(assignment.count * (_cpus_a_gpu(assignment.supply.pool) or math.inf) for assignment in assignments) or math.inf
 
 
@@ -250,7 +262,7 @@ def _largest_batch(process: Process, budget: float) -> int:
     return batch
 
 
-def _pool(name: str, steady_state: SteadyState, full: SteadyState) -> Pool:
+def _pool(name: str, steady_state: SteadyState, full: SteadyState, cpu_stages: Sequence[CPUStage], *, period: float) -> Pool:
     """Return a pool of nodes with one GPU or one group of ranks, large enough for any replicas that Ray puts there."""
     assignments = [assignment for assignment in steady_state.assignments if assignment.pool == name]
     given = assignments[0].supply.pool
@@ -267,9 +279,12 @@ def _pool(name: str, steady_state: SteadyState, full: SteadyState) -> Pool:
     else:
         together, swapping = _members(name, steady_state, full)
         nodes = [[*together, each] for each in swapping] or [list(together)]
-    size = max(node_bytes(each.ram_on(given.gpu_kind) for each in node) for node in nodes)
-    cores = 1 + max(sum(_cores(each, steady_state) for each in node) for node in nodes)
     count = sum(assignment.count for assignment in assignments) // gpus
+    # The replicas without a GPU on each node.
+    on_cpu = [each for each in cpu_stages if each.pool == name for _ in range(math.ceil(each.replicas(period) / count))]
+    buffers = [each.cost.buffers for each in on_cpu]
+    size = max(node_bytes([*(each.ram_on(given.gpu_kind) for each in node), *buffers]) for node in nodes)
+    cores = 1 + max(sum(_cores(each, steady_state) for each in node) for node in nodes) + sum(each.cpu_seconds > 0 for each in on_cpu)
     given_min = count * given.min // given.max
     sizes = {
         "name": name,

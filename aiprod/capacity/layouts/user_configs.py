@@ -9,6 +9,7 @@ from typing import Any
 from aiprod.capacity.layouts.applications import Options
 from aiprod.capacity.layouts.layout import StageId
 from aiprod_components.errors import InvalidRequestError
+from aiprod_components.plugins import stages_added_by
 from aiprod_components.stage_table import STAGES
 from deployments.config.defaults import FAMILY_BUILDER, SHARED, SHARED_BUILDER
 
@@ -37,7 +38,7 @@ def _stages(applications: Sequence[Options]) -> Iterator[tuple[StageId, Options]
                 yield StageId(args["name"], deployment["name"]), deployment
             elif application["import_path"] == SHARED_BUILDER:  # one deployment for the stages of several models
                 for family in args["families"]:
-                    for stage in args.get("stages") or STAGES:
+                    for stage in args.get("stages") or (*STAGES, *(stages_added_by(family.get("plugins")) or ())):
                         yield StageId(family["name"], stage), deployment
 
 

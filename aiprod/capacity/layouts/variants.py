@@ -14,6 +14,7 @@ from typing import Any
 from aiprod.capacity.gpus import GPUS, GPUKind
 from aiprod.capacity.layouts.costs import Costs, ModelCost, RequestCost, RunMode, StageCost, Variant, stage_cost
 from aiprod.capacity.memory.host_memory import buffer_bytes
+from aiprod_components.declarations import FRAMES
 from aiprod_components.errors import ConfigError
 from aiprod_components.families.base import Family
 from aiprod_components.families.options import CONDITIONING_OFFLOAD, GROUP_OFFLOAD
@@ -28,8 +29,8 @@ from aiprod_components.families.weight_sizes import (
     weight_bytes,
 )
 from aiprod_components.stage_table import SAMPLING_STAGES
-from aiprod_components.stages import stages_of
-from deployments.config.settings import FamilyArgs
+from aiprod_components.stages import needs_gpu, stages_of
+from deployments.config.settings import HOST_BYTES, FamilyArgs
 
 # Without a rehearsal, the denoiser and the refiner are assumed to need this fraction of GPU memory beyond their weights.
 UNKNOWN_WORKING_FRACTION = 0.2
@@ -200,14 +201,16 @@ def _variant(
             if (form := family.options.of_network(name)) != model.family.options.of_network(name):
                 key = f"{key} {form}"
             networks[key] = fraction * stored
+        declared = family.plugins.find_stage(stage)[1] if stage in family.plugins.stage_names else None
         stages[stage] = stage_cost(
             stage,
             networks,
             work.ways,
             resident=resident_fractions(family).get(stage, 1),
+            is_on_cpu=declared is not None and not needs_gpu(family, stage),
             host_seconds=work.host_seconds,
             streamed=streamed_bytes(family, stage, weights=stored, passes=work.passes),
-            buffers=buffer_bytes([stage]),
+            buffers=HOST_BYTES if declared and declared.takes == FRAMES else buffer_bytes([stage]),
             loras=loras_on_gpu(family, stage),
             host_loras=loras_on_host(family) if stage in SAMPLING_STAGES else 0,
         )

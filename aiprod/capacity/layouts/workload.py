@@ -151,10 +151,11 @@ def with_measured(model: ModelWork, seconds: Mapping[StageId, StageSeconds], gpu
     means = defaultdict[str, float](float)
     for request in model.requests:
         for call in request.calls:
-            means[call.stage] += request.share * call.seconds[gpu.timing_key]
+            if call.family is None:
+                means[call.stage] += request.share * call.seconds[gpu.timing_key]
 
     def scaled(call: CallCost) -> CallCost:
-        if call.stage not in own or not means[call.stage]:
+        if call.family is not None or call.stage not in own or not means[call.stage]:
             return call
         part = call.seconds[gpu.timing_key] / means[call.stage]
         return _timed_call(call, gpu, seconds=part * own[call.stage].gpu, host=part * own[call.stage].host)
@@ -168,8 +169,8 @@ def with_times(model: ModelWork, times: Times, gpu: GPUKind) -> ModelWork:
 
     def timed(call: CallCost) -> CallCost:
         call = call.model_copy(update={"hop": times.hop.of(call.input_bytes)})
-        is_split = call.stage == "denoiser" and "denoiser_2" in own.keys() - model.stages.keys()
-        if (time := own.get(call.stage)) is None or is_split:
+        is_split = call.family is None and call.stage == "denoiser" and "denoiser_2" in own.keys() - model.stages.keys()
+        if (time := times.stages.get(call.family or model.family.name, {}).get(call.stage)) is None or is_split:
             return call
         call = _timed_call(call, gpu, seconds=time.seconds(call.units), host=time.host_seconds(call.units))
         return call.model_copy(update={"spread": time.spread})

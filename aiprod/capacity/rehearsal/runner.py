@@ -2,6 +2,7 @@
 
 The stages run their real code on PyTorch's meta device, whose tensors have a shape but no values. Allocations and operations are
 counted as they happen. Only one or two denoising steps are run, and the last one's counts are repeated for the remaining steps.
+A plugin's stage is never built or run. Its memory and work follow from its declaration.
 """
 
 import warnings
@@ -16,14 +17,19 @@ import torch
 from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.rehearsal.meter import CPU, META, Meter
 from aiprod.capacity.rehearsal.operations import Operation
+from aiprod.capacity.sample_requests import grey_file
 from aiprod.capacity.timing.speeds import DEFAULT_BACKEND
 from aiprod_components.calls import DecodeVideo, Denoise, DenoiseAudio, LoraUse, Pause, Refine, Sample
+from aiprod_components.calls.decoding import RAW_FRAMES
+from aiprod_components.calls.plugin_stages import RunPluginStage
 from aiprod_components.calls.skips import Skips
+from aiprod_components.declarations import LATENTS
 from aiprod_components.devices.vae_memory import MemoryBudget
 from aiprod_components.errors import ConfigError
 from aiprod_components.families.base import Family
+from aiprod_components.families.weight_sizes import weight_bytes
 from aiprod_components.local import NoProgress
-from aiprod_components.plan import Call, Plan, fill
+from aiprod_components.plan import Call, Plan, Step, call_cost, fill
 from aiprod_components.stage_table import SAMPLING_STAGES, VAE_STAGES
 from aiprod_components.stages import make_stage, stages_of
 from aiprod_components.stages.base import SteppedStage
@@ -89,12 +95,15 @@ class Rehearsal:
     """Runs the steps of a plan without weights. Afterwards, `steps` has what each step needs, by its name.
 
     A VAE chooses its tiles as if it had `gpu` to itself, by default a GPU of 80 GB.
-    Raises ConfigError if the family cannot be rehearsed, or if another family runs some of the plan's steps.
+    If several families run the plan's steps, each needs a rehearsal with `skips_others`, which leaves out the steps of the others.
+    Raises ConfigError if the family cannot be rehearsed, or for another family's step that is not to be skipped.
     """
 
-    def __init__(self, family: Family, plan: Plan, gpu: GPUKind | None = None) -> None:
-        if other := next((step.stage_id for step in plan.steps if step.other is not None), None):
+    def __init__(self, family: Family, plan: Plan, gpu: GPUKind | None = None, *, skips_others: bool = False) -> None:
+        other = next((step.stage_id for step in plan.steps if step.other is not None), None)
+        if other and not skips_others:
             raise ConfigError(f"{other} is another model's stage, and only one model is rehearsed; leave first_frame_model out")
+        self.family = family
         if gpu is not None:
             family = replace(family, vae_budget=budget_on_own_gpu(family, gpu.memory_gb * 1e9))
         self._family = outlined(family)
@@ -104,12 +113,39 @@ class Rehearsal:
         self.steps: dict[str, StageNeeds] = {}
         self._tried: list[tuple[str, Family, StageNeeds]] = []  # stages with other options; families have no hash
         results: dict[str, Any] = {}
-        for step in plan.steps:
-            self._calls[step.name] = fill(step.call, results)
+        for step in filter(self._is_own, plan.steps):
+            self._calls[step.name] = call = fill(step.call, results | self._stand_ins(step, results))
+            if isinstance(call, RunPluginStage):
+                self.steps[step.name] = self._declared_needs(call)
+                results[step.name] = call.source if call.takes == LATENTS else Video(b"", call.video, "")
+                continue
             try:
-                self.steps[step.name], results[step.name] = rehearse(self._family, self._calls[step.name], backend=self._backend)
+                self.steps[step.name], results[step.name] = rehearse(self._family, call, backend=self._backend)
             except (IndexError, RuntimeError) as error:
                 raise ConfigError(f"{family.name} cannot be rehearsed: its {step.call.stage} asks for numbers ({error})") from error
+
+    def _is_own(self, step: Step) -> bool:
+        if self.family.name in self._plan.other_families:
+            return step.other is not None and step.other.name == self.family.name
+        return step.other is None
+
+    def _stand_ins(self, step: Step, results: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the inputs of a step that no rehearsal makes: encoded files, and the results of other families."""
+        missing = [each for each in self._plan.steps if each.name in step.inputs and isinstance(results.get(each.name), Video | None)]
+        if isinstance(step.call, RunPluginStage):
+            return dict.fromkeys(each.name for each in missing)
+        return {each.name: grey_file(each.call.video) for each in missing if isinstance(each.call, DecodeVideo | RunPluginStage)}
+
+    def _declared_needs(self, call: RunPluginStage) -> StageNeeds:
+        """Return the needs of a plugin's call: its declared memory, and as many of the last sampler's kernels as its cost says."""
+        grid = self._family.grid
+        sampled = {name: call_cost(each, each.work(grid)) for name, each in self._calls.items() if each.stage in SAMPLING_STAGES}
+        operations: dict[Operation, float] = {}
+        if last := next((name for name in reversed(sampled) if sampled[name]), None):
+            factor = call_cost(call, call.work(grid)) / sampled[last]
+            operations = {each: factor * count for each, count in self.steps[last].operations.items()}
+        size = weight_bytes(self.family, call.stage)
+        return StageNeeds(size, size, operations, 0.0 if call.encoding is None else call.video.pixels * CPU_SECONDS_PER_PIXEL)
 
     @cached_property
     def stages(self) -> dict[str, StageNeeds]:
@@ -123,7 +159,7 @@ class Rehearsal:
 
     def passes_of(self, stage: str) -> int:
         """Return how often the plan runs a stage's network."""
-        steps = [step for step in self._plan.steps if step.call.stage == stage]
+        steps = [step for step in self._plan.steps if step.call.stage == stage and self._is_own(step)]
         return sum(self._plan.work_of(step).network_calls for step in steps)
 
     def needs_in(self, budget: MemoryBudget, stage: str, family: Family | None = None) -> StageNeeds:
@@ -139,6 +175,9 @@ class Rehearsal:
     def needs_of(self, stage: str, family: Family | None = None) -> StageNeeds:
         """Return what a stage needs for all its steps; `family` may have other options than the rehearsed one."""
         own = [name for name, call in self._calls.items() if call.stage == stage]
+        if stage in self.family.plugins.stage_names:  # no option of the family changes its needs
+            size = weight_bytes(self.family, stage)
+            return reduce(StageNeeds.followed_by, (self.steps[name] for name in own), StageNeeds(size, size))
         if not own:
             return _prepare(self._family if family is None else outlined(family), stage)[1]
         if family is None:
@@ -150,7 +189,7 @@ class Rehearsal:
                 steps = (rehearse(outlined(family), self._calls[name], backend=self._backend)[0] for name in own)
                 needs = reduce(StageNeeds.followed_by, steps)
             else:  # the stage's inputs change too
-                needs = Rehearsal(family, cut_after(self._plan, {stage})).needs_of(stage)
+                needs = Rehearsal(family, cut_after(self._plan, {stage}), skips_others=True).needs_of(stage)
             self._tried.append((stage, family, needs))
         return needs
 
@@ -207,7 +246,7 @@ def rehearse(family: Family, call: Call[Any], *, backend: str = DEFAULT_BACKEND)
     weights = loras + (loaded if short.stage == call.stage else _prepare(family, call.stage)[1]).weights
     placed_loras = min(loras, max(meter.taken - loaded.weights, 0))  # they count as weights
     working = meter.peak - loaded.weights - placed_loras
-    pixels = call.video.num_frames * call.video.height * call.video.width if isinstance(call, DecodeVideo) else 0
+    pixels = call.video.pixels if isinstance(call, DecodeVideo) and call.container != RAW_FRAMES else 0  # those that it encodes
     return StageNeeds(weights, weights + working, operations, pixels * CPU_SECONDS_PER_PIXEL), made
 
 

@@ -15,7 +15,8 @@ from aiprod.capacity.timing.times import Times
 from aiprod.capacity.traffic import Columns, Traffic
 from aiprod_components.families.base import Family
 from aiprod_components.plan import Call, Plan
-from aiprod_components.stage_table import STAGES
+from aiprod_components.stage_table import pool_of
+from aiprod_components.stages import stages_of
 from deployments.config.defaults import MAX_BATCH_SIZE
 from deployments.jobs.work import Graph, Task, graph_of
 
@@ -78,7 +79,7 @@ class Scenario:
     def deployments(self) -> tuple[Deployment, ...]:
         """The deployments that the traffic needs, in the order of a video's steps."""
         needed = {(task.family, task.stage) for graph in self.graphs for task in graph.tasks}
-        return tuple(sorted(needed, key=lambda each: (each[0], list(STAGES).index(each[1]))))
+        return tuple(sorted(needed, key=lambda each: (each[0], stages_of(self.families[each[0]]).index(each[1]))))
 
     @property
     def is_shared(self) -> bool:
@@ -96,7 +97,7 @@ class Scenario:
             resources = self.pools.resources_of(deployment[1])
             machine = shared.index(pool) if pool in shared else None
             limits = self.limits.get(deployment, ReplicaLimits())
-            accepts = limits.accepts or STAGES[deployment[1]].max_ongoing
+            accepts = limits.accepts or pool_of(deployment[1]).max_ongoing
             batch = limits.batch or (MAX_BATCH_SIZE if 0 < resources.gpus <= 1 else 1)
             return StageQueue(".".join(deployment), count, machine, float(resources.threads), accepts, batch)
 

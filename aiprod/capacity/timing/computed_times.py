@@ -39,16 +39,16 @@ def with_estimated_times(times: Times, traffic: Traffic, families: Mapping[str, 
             continue
         from aiprod.capacity.rehearsal.runner import Rehearsal  # torch takes seconds to import
 
-        family = families[plan.family]
         forward_passes = {step.name: plan.work_of(step).network_calls for step in plan.steps}
         try:
-            steps = Rehearsal(family, plan).steps
+            rehearsals = [Rehearsal(families[name], plan, skips_others=True) for name in (plan.family, *plan.other_families)]
         except AiprodError:
             continue  # this family cannot be rehearsed
+        steps = {name: needs for each in rehearsals for name, needs in each.steps.items()}
         for name, gpu in missing.items():
             task = tasks[name]
             # Offloaded weights are copied to the GPU in every forward pass. The slower of computing and copying sets the time.
-            streamed = streamed_bytes(family, task.stage, weights=steps[name].weights, passes=forward_passes[name])
+            streamed = streamed_bytes(families[task.family], task.stage, weights=steps[name].weights, passes=forward_passes[name])
             seconds = max(steps[name].seconds(gpu), gpu.copy_seconds(streamed))
             # The simulation divides times by the pool's `speed`. This estimate is already for the pool's GPU, so cancel that out.
             gpu_times[task.family, task.stage][task.units] = seconds * pools.of(task.stage).speed

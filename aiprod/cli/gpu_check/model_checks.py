@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 import torch
 from torch import Tensor
 
-from aiprod.capacity.rehearsal.runner import Rehearsal, StageNeeds
+from aiprod.capacity.rehearsal.runner import Rehearsal, StageNeeds, cut_after
 from aiprod.cli.gpu_check.context import CannotRunError, CheckContext
 from aiprod.cli.gpu_check.gpu_speeds import load_measured_speeds
 from aiprod.cli.gpu_check.kernel_times import KernelTime, timing_kernels
@@ -110,20 +110,24 @@ class ModelChecks:
     def _check_frames(self, context: CheckContext) -> Measured:
         if getattr(self._family.options, "reference", True):
             raise CannotRunError("the model computes as with reference: true already; leave that arg out")
-        plan = self._model.short_plan(self._family)
-        if not isinstance(plan.steps[-1].call, DecodeVideo):
+        plan = self._decoding_plan(self._family)
+        if not plan.steps or not isinstance(plan.steps[-1].call, DecodeVideo):
             raise CannotRunError("this request decodes no frames")
         stages = self._load(plan, context)
         self._stages = None  # the reference needs their memory
         own = _make_frames(self._family, plan, stages)
         reference = self._model.family(reference=True)
         try:
-            plain = _make_frames(reference, self._model.short_plan(reference), DeviceStages(reference, device=context.device))
+            plain = _make_frames(reference, self._decoding_plan(reference), DeviceStages(reference, device=context.device))
         except (DeviceMemoryError, RuntimeError) as error:
             if not (isinstance(error, DeviceMemoryError) or is_out_of_memory(error)):
                 raise
             raise CannotRunError("reference: true does not fit on this GPU; ask for a smaller video with --request") from error
         return compare_frames(own, plain)
+
+    def _decoding_plan(self, family: Family) -> Plan:
+        """Return the short plan without the plugins' stages that follow the VAE decoder."""
+        return cut_after(self._model.short_plan(family), {DecodeVideo.stage})
 
     def _load(self, plan: Plan, context: CheckContext) -> DeviceStages:
         stages = self._stages or DeviceStages(self._family, device=context.device)

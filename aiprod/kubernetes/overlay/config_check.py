@@ -12,10 +12,10 @@ from aiprod.kubernetes.overlay.weights import catalogue_name, hub_names, local_p
 from aiprod_components.errors import CheckpointError, ConfigError
 from aiprod_components.families.base import Family
 from aiprod_components.hub.catalogue import download_of
-from aiprod_components.stage_table import pool_of
-from aiprod_components.stages import stages_of
+from aiprod_components.stages import needs_gpu, stages_of
 from deployments.addresses import is_local_host
 from deployments.config.defaults import DISPATCHER, INGRESS
+from deployments.config.plugins import unchecked_plugins, uninstalled_plugins
 from deployments.config.resources import RESOURCE_NOUNS
 from deployments.config.serve_config import load_config, read_config
 from deployments.config.view import Deployment, ServeConfig
@@ -91,6 +91,7 @@ def check_on_pools(path: Path, worker_groups: Sequence[Object], *, warn: Warn) -
     errors = [*_proxy_errors(config, groups), *_api_errors(config, groups)]
     errors += list(_placement_errors(demands, groups)) or _crowding_errors(demands)
     errors += _cache_errors(config, groups)
+    errors += _plugin_errors(config)
     if not errors:
         elsewhere = set(_unreadable(config, warn=warn))
         _, families = read_config(path, elsewhere=elsewhere, in_cluster=True)
@@ -232,6 +233,21 @@ def _cache_errors(config: ServeConfig, groups: Sequence[WorkerGroup]) -> Iterato
             yield f"{problem}, and a pod may write {OWN_DISK_GB}; {way_out}"
 
 
+def _plugin_errors(config: ServeConfig) -> Iterator[str]:
+    """Find mistakes in the declarations and options of plugins. These need none of the pods' files."""
+    for args in config.served_args.values():
+        if args.get("plugins") and not uninstalled_plugins(args):
+            from deployments.service.parsing.request_reader import check_plugin_fields  # imports the pipelines
+
+            plugins = unchecked_plugins(args)
+            try:
+                check_plugin_fields(plugins)
+                for use in plugins:
+                    _ = use.options  # validates them
+            except ConfigError as error:
+                yield f"{args['name']}.args.plugins: {error.message}"
+
+
 def _unreadable(config: ServeConfig, *, warn: Warn) -> Iterator[str]:
     """Yield the names of families that need what only pods have: folders, code, keys or the hub."""
     for application in config.pools:
@@ -241,7 +257,10 @@ def _unreadable(config: ServeConfig, *, warn: Warn) -> Iterator[str]:
         args = config.families[name]
         has_own_file = "/" in (args.flow_estimator or "")
         has_own_code = ":" in (args.watermark or "")
-        if local_paths(written) or written.get("url") or has_own_file or has_own_code:
+        if absent := uninstalled_plugins(written):
+            warn(f"the stages of {args.name} are not checked: plugin {absent[0]} is not installed here; the image must have it")
+            yield args.name
+        elif local_paths(written) or written.get("url") or has_own_file or has_own_code:
             yield args.name
         elif hub_names(written):
             try:
@@ -265,7 +284,7 @@ def _forgotten_stages(
         placed = {each.name for each in application.deployments}
         placed.update(application.args.shared_stages or (), family.missing_weights)
         for stage in stages_of(family):
-            if stage not in placed and not pool_of(stage).is_light:
+            if stage not in placed and needs_gpu(family, stage):
                 problem = f"{family.name}.{stage} has no deployment, and so no GPU and no pool"
                 yield f"{problem}; add one, or let `aiprod k8s init` plan for this model"
 

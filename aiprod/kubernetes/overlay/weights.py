@@ -12,6 +12,7 @@ from aiprod_components.architectures import HUB_ARGS
 from aiprod_components.families.base import RANDOM_WEIGHTS
 from aiprod_components.hub.catalogue import CATALOGUE, download_of, or_default, short_name
 from aiprod_components.hub.repositories import NAME, find_name
+from deployments.config.plugins import plugin_paths
 
 Args = Mapping[str, Any]  # a model family's args in the Serve config
 
@@ -22,10 +23,11 @@ def hub_names(args: Args) -> dict[str, str]:
 
 
 def local_paths(args: Args) -> dict[str, str]:
-    """Return the args whose values name a local file or folder."""
+    """Return the args whose values name a local file or folder, including the options of plugins."""
     # The arg `magnitudes` names the file with MagCache's tables for step skipping. That file is always local.
     magcache_file = {"magnitudes": args["magnitudes"]} if args.get("magnitudes") else {}
-    return {arg: source for arg, source in _sources(args).items() if not _is_on_hub(source)} | magcache_file
+    of_plugins = {place: str(path) for place, path in plugin_paths(args).items()}
+    return {arg: source for arg, source in _sources(args).items() if not _is_on_hub(source)} | magcache_file | of_plugins
 
 
 def catalogue_name(source: str) -> str | None:
@@ -46,10 +48,10 @@ def download_gigabytes(source: str) -> int:
 
 
 def pull_command(args: Args) -> list[str]:
-    """Return the command that fetches all weights of a family."""
+    """Return the command that fetches all weights of a family. It loads no plugin, since those fetch nothing."""
     command = ["aiprod", "pull", args["name"]]
     for arg, value in args.items():
-        if arg != "name" and isinstance(value, str | int | float):
+        if arg not in ("name", "plugins") and isinstance(value, str | int | float):
             text = value if isinstance(value, str) else json.dumps(value)
             command += ["--arg", f"{arg}={text}"]
     return command

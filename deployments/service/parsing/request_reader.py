@@ -52,6 +52,7 @@ from aiprod_components.pipelines.request.mixins import FromImage, Prompted
 from aiprod_components.pipelines.request.prompt_warnings import warn_of_truncation
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.plan import Plan
+from aiprod_components.plugins import Plugins
 from aiprod_components.values import Loss
 from deployments.service.parsing.body import (
     JSON_BEGINS,
@@ -217,7 +218,7 @@ def client_names(renamed: Mapping[str, str] = RENAMED) -> Iterator[None]:
         raise type(error)(problem, field=name, hint=error.hint, subcode=error.subcode) from error
 
 
-def check_plugin_fields(family: Family) -> None:
+def check_plugin_fields(plugins: Plugins) -> None:
     """Raise ConfigError for a plugin's field whose name means something else in a request's body."""
     taken = {
         *VideoFields.model_fields,
@@ -229,7 +230,7 @@ def check_plugin_fields(family: Family) -> None:
         *OTHER_FIELDS,
         *TURNED_OFF,
     }
-    for use in family.plugins:
+    for use in plugins:
         if clash := next((name for name in use.fields_model.model_fields if name in taken), None):
             raise ConfigError(f"plugin {use.name}: the API has a field {clash} already", hint=f"call it {use.name}_{clash}, for example")
 
@@ -282,7 +283,7 @@ class RequestReader:
         aliases: Mapping[str, str] | None = None,
     ) -> None:
         for family in families.values():
-            check_plugin_fields(family)
+            check_plugin_fields(family.plugins)
         self.families = families
         self.load_errors = load_errors or {}
         self._default = default or next(iter(families), "")

@@ -1,3 +1,3 @@
-from tests.support.plugins import example, site
+from tests.support.plugins import acme, example, site
 
-__all__ = ["example", "site"]
+__all__ = ["acme", "example", "site"]

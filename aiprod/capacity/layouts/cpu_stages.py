@@ -1,0 +1,52 @@
+"""Place and size the plugins' stages that need no GPU, in layouts that give them deployments of their own.
+
+They run on the nodes of their model's VAE decoder. So their frames seldom leave the node, and they take no CPU time from the API's pods.
+"""
+
+import math
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from aiprod.capacity.gpus import GPUKind
+from aiprod.capacity.layouts.costs import StageCost
+from aiprod.capacity.layouts.layout import Deployment, StageId
+from aiprod.capacity.layouts.throughput import SteadyState
+
+MAX_UTILIZATION = 0.5  # a replica computes for at most this fraction of the time, so that calls seldom queue
+
+
+@dataclass(frozen=True)
+class CPUStage:
+    """A stage that computes on the CPUs of a pool's nodes."""
+
+    stage_id: StageId
+    cost: StageCost
+    seconds: float  # that it computes for an average video
+    pool: str
+
+    @property
+    def cpu_seconds(self) -> float:
+        """Its seconds together with those for encoding."""
+        return self.seconds + self.cost.host_seconds
+
+    def replicas(self, period: float) -> int:
+        """Return the replicas, each with about one core, that keep up with a video every `period` seconds."""
+        return max(math.ceil((self.seconds / MAX_UTILIZATION + self.cost.host_seconds) / period), 1)
+
+    def deployment(self, period: float) -> Deployment:
+        count = self.replicas(period)
+        return Deployment(str(self.stage_id), (self.stage_id,), {self.pool: count}, gpus=0, busy=self.cpu_seconds / count / period)
+
+
+def find_cpu_stages(stages: Mapping[StageId, StageCost], steady_state: SteadyState, gpu: GPUKind) -> list[CPUStage]:
+    """Return the stages that no process on a GPU serves. Their declared cost counts in passes through the denoiser on `gpu`."""
+    largest_first = sorted(steady_state.assignments, key=lambda assignment: -assignment.count)
+    pools: dict[StageId, str] = {}
+    for assignment in largest_first:
+        for process in assignment.processes:
+            pools = dict.fromkeys(process.stages, assignment.pool) | pools
+    return [
+        CPUStage(stage_id, cost, cost.ways[0].seconds[gpu.timing_key], pools[StageId(stage_id.family, "vae_decoder")])
+        for stage_id, cost in stages.items()
+        if cost.is_on_cpu and stage_id not in pools
+    ]
