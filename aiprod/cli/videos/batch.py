@@ -7,6 +7,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import asdict
+from functools import partial
 from pathlib import Path
 from typing import Annotated
 
@@ -66,7 +67,8 @@ def batch(
     from aiprod.cli.videos.batch_rows import read_rows  # imported late: it imports the pipelines, which other commands do not need
 
     refuse_stdout(output)
-    rows = read_rows(
+    read = partial(
+        read_rows,
         file,
         settings,
         ignored=ignore_column or (),
@@ -74,12 +76,17 @@ def batch(
         image_column=image_column,
         plain_prompts=plain_prompts,
         encoding=encoding,
-        say=warn,
     )
+    try:
+        with Client(server, retries=ONE_RETRY) as client:
+            client.list_batches(limit=1)  # fails quickly if there is no server; the long retries below are only for a restart
+            models = client.models()
+    except AiprodClientError:
+        read(say=warn)  # a mistake in the file is reported even without a server
+        raise
+    rows = read(models=models, say=warn)
     if refused := [row for row in rows if row.error]:  # warn now, not hours later when the batch ends
         warn(f"{len(refused)} of {len(rows)} rows are not sent; the first: {refused[0].error}")
-    with Client(server, retries=ONE_RETRY) as client:
-        client.list_batches(limit=1)  # fails quickly if there is no server; the long retries below are only for a restart
     folder = BatchFolder(output, inputs={*command_inputs(), *(path for row in rows for path in row.files)})
     rows = folder.recognize(rows)
     valid = [row for row in rows if row.error is None]

@@ -4,7 +4,7 @@ import json
 import math
 import re
 import unicodedata
-from collections.abc import Collection
+from collections.abc import Collection, Container
 from dataclasses import fields
 from difflib import get_close_matches
 from functools import cache
@@ -93,12 +93,19 @@ IMAGE_COLUMN = re.compile(r"image|img|photo|picture|frame")  # matches the name 
 LIKE_A_TYPO = 0.75  # the similarity from which a name counts as a misspelt field: one wrong letter in four
 
 
+def field_of(column: str, added: Container[str] = ()) -> str:
+    """Return the field that a column's name means. The fields that plugins have `added` come before the synonyms of others."""
+    name = _as_the_api_spells(column)
+    if column in added:
+        return column
+    return name if name in added else SYNONYMS.get(name, name)
+
+
 @cache
-def field_of(column: str) -> str:
-    """Return a column's name as the API spells it: people write `Negative prompt` or `numFrames`."""
+def _as_the_api_spells(column: str) -> str:
+    """Return a name in small letters with underscores: people write `Negative prompt` or `numFrames`."""
     words = re.findall(r"[^\W_]+", re.sub(r"(?<=[a-z]{2})(?=[A-Z])", " ", column))
-    name = "_".join(words).lower() or column
-    return SYNONYMS.get(name, name)
+    return "_".join(words).lower() or column
 
 
 def resembled_field(name: str, *, beside: Collection[str]) -> str | None:

@@ -18,6 +18,7 @@ from aiprod.cli.videos.batch_columns import (
     read_cell,
     resembled_field,
 )
+from aiprod.cli.videos.batch_plugins import Schema, ServedPlugins, read_plugin_cell
 from aiprod.cli.videos.batch_requests import MediaPlaceholder, Row, digest_of
 from aiprod.cli.videos.inline_options import split_prompt
 from aiprod.cli.videos.outputs import IMAGE_FORMATS, with_image_defaults
@@ -65,6 +66,7 @@ def read_rows(
     image_column: str | None = None,
     plain_prompts: bool = False,
     encoding: str | None = None,
+    models: Iterable[Mapping[str, Any]] = (),
     say: Say = lambda note: None,
 ) -> list[Row]:
     """Read a file's rows as requests. Raises InvalidRequestError for a file that cannot be a batch.
@@ -72,9 +74,11 @@ def read_rows(
     `settings` are the command's options, which supply the fields that a row leaves out. The `ignored` columns are skipped.
     `prompt_column` and `image_column` name the columns with the prompt and the input image, if the user chose them.
     Inline settings in a prompt, such as `--w 832`, become fields, unless `plain_prompts` is set.
+    `models` are the server's, from `GET /v1/models`. They tell the fields that plugins add.
     `say` prints a note for the user.
     """
-    records = read_prompt_file(path, say, column=prompt_column, encoding=encoding, ignored=ignored)
+    plugins = ServedPlugins(models)
+    records = read_prompt_file(path, say, column=prompt_column, encoding=encoding, ignored=ignored, added=plugins.fields)
     if not 1 <= len(records) <= MAX_LINES:
         way_out = "split it" if records else "write a prompt on each line"
         message = f"{path} has {len(records)} rows, and a batch 1 to {MAX_LINES}; {way_out}"
@@ -85,10 +89,14 @@ def read_rows(
     field_by_column = _chosen_columns(path, columns, {"prompt": prompt_column, "input_reference": image_column})
     if prompt_column is None and not all(record.error for record in records):
         field_by_column = _prompt_columns(path, columns, say) | field_by_column
-    reader = _RowReader(settings, folder=path.parent, ignored=left_out, roles=field_by_column, plain_prompts=plain_prompts)
+    reader = _RowReader(settings, folder=path.parent, ignored=left_out, roles=field_by_column, plain_prompts=plain_prompts, plugins=plugins)
     rows = [row for position, record in enumerate(records, 1) for row in reader.read(record, position)]
     if reader.left_out:
         say(f"these columns are not fields of a request, and are left out: {_listed(sorted(reader.left_out))}")
+    if reader.for_plugins:
+        say(
+            f"these columns set fields of plugins: {_listed(sorted(reader.for_plugins))}; --ignore-column leaves out one with your own data"
+        )
     if taken := reader.taken_from_prompts:
         say(f"settings in the prompts are taken as {', '.join(sorted(taken))}; if they are text, add --plain-prompts")
     return rows
@@ -131,8 +139,16 @@ class _RowReader:
     """Reads the records of one file, in order. `roles` has the fields of the columns whose names need not tell them."""
 
     def __init__(
-        self, settings: VideoSettings, *, folder: Path, ignored: Collection[str], roles: Mapping[str, str], plain_prompts: bool
+        self,
+        settings: VideoSettings,
+        *,
+        folder: Path,
+        ignored: Collection[str],
+        roles: Mapping[str, str],
+        plain_prompts: bool,
+        plugins: ServedPlugins,
     ) -> None:
+        self.for_plugins: set[str] = set()
         self.left_out: set[str] = set()
         self.taken_from_prompts: set[str] = set()
         self._folder = folder
@@ -140,6 +156,7 @@ class _RowReader:
         self._roles = roles
         self._filled_by_roles = set(roles.values())
         self._plain_prompts = plain_prompts
+        self._plugins = plugins
         self._files: dict[str, MediaPlaceholder] = {}
         self._lines_by_id: dict[str, int] = {}
         self._options = _hold_media(with_image_defaults(settings).body(""))
@@ -148,7 +165,8 @@ class _RowReader:
     def read(self, record: Record, position: int) -> Iterator[Row]:
         """Yield a record's request, or one for each image that it asks for."""
         cells = self._cells(record.fields)
-        outer = {self._field_of(column): cell for column, cell in cells.items()}
+        added = self._plugin_fields(cells)
+        outer = {self._field_of(column, added): cell for column, cell in cells.items()}
         is_line = isinstance(outer.get("body"), dict)  # in OpenAI's shape
         prompt = str((outer["body"] if is_line else outer).get("prompt") or "")
         own_id = outer.get("custom_id", _id_in(record.key, prompt=prompt))
@@ -174,9 +192,14 @@ class _RowReader:
     def _cells(self, cells: Fields) -> Fields:
         return {column: cell for column, cell in cells.items() if column.casefold() not in self._ignored}
 
-    def _field_of(self, column: str) -> str | None:
+    def _plugin_fields(self, cells: Fields) -> Mapping[str, Schema]:
+        """Return the fields that plugins add to a row's model."""
+        named = (cell for column, cell in cells.items() if field_of(column) == "model" and not is_blank("model", cell))
+        return self._plugins.fields_for(next(named, self._options.get("model")))
+
+    def _field_of(self, column: str, added: Collection[str]) -> str | None:
         """Return the field that a column's role or name stands for. None: another column has that role."""
-        field = field_of(column)
+        field = field_of(column, added)
         return self._roles.get(column) or (None if field in self._filled_by_roles else field)
 
     def _fields(self, cells: Fields, *, is_line: bool) -> tuple[Fields, Fields]:
@@ -184,16 +207,23 @@ class _RowReader:
         own: Fields = {}
         blanks: Fields = {}
         unknown: list[str] = []
+        added = self._plugin_fields(cells)
         for column, cell in cells.items():
-            field = self._roles.get(column, field_of(column)) if is_line else self._field_of(column)
+            field = self._roles.get(column, field_of(column, added)) if is_line else self._field_of(column, added)
             if field == "custom_id":
                 continue
             if field is None:
                 self.left_out.add(column)
             elif is_blank(field, cell):
                 blanks[field] = cell
-            elif is_line or field in FIELDS:
-                field, value = (field, cell) if is_line else read_cell(field, cell)
+            elif is_line or field in FIELDS or field in added:
+                if is_line:
+                    value = cell
+                elif field in added:
+                    value = read_plugin_cell(field, cell, added[field])
+                    self.for_plugins.add(column)
+                else:
+                    field, value = read_cell(field, cell)
                 if own.setdefault(field, value) != value:
                     raise InvalidRequestError(f"sets {field} twice; {_how_to_ignore(column)}")
             else:
@@ -234,7 +264,7 @@ class _RowReader:
             body[field] = [self._medium(each, LIST_URL_KEYS[field]) for each in listed]
         if own.get("output_format") in IMAGE_FORMATS and LENGTH_FIELDS.isdisjoint(own):
             body["num_frames"] = 1
-        replaced = _replaced_options(body)
+        replaced = _replaced_options(body, pipelines={*PIPELINES, *self._plugins.pipelines})
         return {name: value for name, value in self._options.items() if name not in replaced} | body
 
     def _medium(self, value: Any, key: str) -> Any:
@@ -274,9 +304,9 @@ def _named_row(own_id: Any, *, prompt: str, position: int) -> Row:
     return Row(f"{position:05}-{words}".strip("-"), prompt, {})
 
 
-def _replaced_options(own: Fields) -> set[str]:
+def _replaced_options(own: Fields, *, pipelines: Collection[str]) -> set[str]:
     """Return the options that a row sets in other words."""
-    replaced = {"pipeline"} if str(own.get("model")).rpartition("/")[2] in PIPELINES else set[str]()
+    replaced = {"pipeline"} if str(own.get("model")).rpartition("/")[2] in pipelines else set[str]()
     for one, other in ALTERNATIVES:
         if not one.isdisjoint(own):
             replaced |= other

@@ -42,19 +42,25 @@ COMMENT = re.compile(r"\s*#(?!\d)")  # a comment line; but "#1 fan" is a prompt
 
 
 def read_prompt_file(
-    path: Path, say: Say, *, column: str | None = None, encoding: str | None = None, ignored: Collection[str] = ()
+    path: Path,
+    say: Say,
+    *,
+    column: str | None = None,
+    encoding: str | None = None,
+    ignored: Collection[str] = (),
+    added: Collection[str] = (),
 ) -> list[Record]:
     """Read a file in the format that its extension or its first lines indicate.
 
     `column` is the name of the prompt column, if the user gave one. `ignored` has the names given with --ignore-column.
-    Raises InvalidRequestError.
+    `added` has the request fields that plugins add. Raises InvalidRequestError.
     """
     ending = path.suffix.lower()
     may_be_list = ending not in (*WORKBOOK_SUFFIXES, *TABLE_SUFFIXES) and not column
     if may_be_list and (records := _read_list(path, say, encoding)) is not None:
         return records
     table = _read_sheets(path, say, column) if ending in WORKBOOK_SUFFIXES else _read_table(path, column, encoding)
-    _check_unread_keys(table, path, ignored)
+    _check_unread_keys(table, path, ignored, added)
     # The note says what the reader has skipped. Lines that were skipped as titles may in fact be prompts.
     if table.note:
         hint = f"; {PROMPT_LIST_HINT}" if may_be_list and table.titles else ""
@@ -64,11 +70,12 @@ def read_prompt_file(
     return [replace(record, fields={"body": record.fields}, key="") if record.key == "body" else record for record in table.records]
 
 
-def _check_unread_keys(table: Table, path: Path, ignored: Collection[str]) -> None:
+def _check_unread_keys(table: Table, path: Path, ignored: Collection[str], added: Collection[str]) -> None:
     """Raise InvalidRequestError if a JSON file has a request field outside its rows, since no video would get that setting."""
     left_out = {name.casefold() for name in ignored}
     for key in table.unread_keys:
-        if field_of(key) in FIELDS and field_of(key) != "custom_id" and key.casefold() not in left_out:
+        field = field_of(key, added)
+        if (field in FIELDS or field in added) and field != "custom_id" and key.casefold() not in left_out:
             way_out = f"move it into each row or into an option, or leave it out with --ignore-column {shown(key)}"
             raise InvalidRequestError(f"{path} has the setting {shown(key)} beside its rows, where it is not read; {way_out}", field="file")
 

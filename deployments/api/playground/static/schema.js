@@ -87,7 +87,11 @@ export const applies = ({ name, schema }, values) => {
 const titleOf = (name, { title }) => (title === name.replaceAll("_", " ").replace(/\b./g, first => first.toUpperCase()) ? undefined : title);
 
 function describe(name, raw, root, required = []) {
-  const { schema, nullable } = resolve(raw, root);
+  const { schema: declared, nullable } = resolve(raw, root);
+  // The control for a pair changes two default numbers. Any other tuple, as a plugin may have, is typed as a list.
+  const isPair = Array.isArray(raw.default) && raw.default.length === 2 && raw.default.every(Number.isFinite);
+  const { prefixItems, ...asList } = declared;
+  const schema = prefixItems && !isPair ? { ...asList, items: { type: prefixItems[0].type } } : declared;
   const kind = kindOf(schema);
   const field = { name, kind, schema, nullable, required: required.includes(name), initial: raw.default ?? undefined,
     label: LABELS[name] ?? titleOf(name, raw) ?? words(name), help: raw.description ?? schema.description ?? "" };
