@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
 
-from aiprod.local.model_names import DEFAULT_FAMILY, check_args, resolve_args, split_model
+from aiprod.local.model_names import DEFAULT_FAMILY, check_args, plugins_named_in, resolve_args, split_model
 from aiprod_client.settings import VideoSettings
 from aiprod_client.video import GeneratedVideo, JobProgress
 from aiprod_components.errors import ConfigError
@@ -51,7 +51,7 @@ class VideoGenerator:
         from deployments.service.parsing.request_reader import RequestReader
 
         folder = _expand_path(weights)
-        name, self._pipeline = split_model(_expand_path(model), folder)  # `model` may be MODEL/PIPELINE
+        name, self._pipeline = split_model(_expand_path(model), folder, plugins=plugins_named_in(options))  # MODEL/PIPELINE
         given = {key: _expand_path(value) for key, value in options.items() if value is not None}
         family_args = check_args(resolve_args(name, folder, given))
         self._family = family_args.make()

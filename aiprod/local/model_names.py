@@ -4,7 +4,7 @@ These settings are called "args", like the `args` of a model's application in se
 """
 
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -38,13 +38,15 @@ def split_name(model: str) -> tuple[str | None, str]:
     return name, rest
 
 
-def split_model(model: str, weights: str | None = None) -> tuple[str, str]:
+def split_model(model: str, weights: str | None = None, *, plugins: Iterable[str] = ()) -> tuple[str, str]:
     """Split `MODEL/PIPELINE`, such as `miniature/distilled`, into the model and the pipeline. Without a pipeline, that part is "".
 
     MODEL may contain slashes too, as a path or ORG/NAME does. `weights` is the user's `--weights`, if given.
+    `plugins` names the model's plugins, whose pipelines count too. Raises ConfigError if one cannot be loaded.
     """
     from aiprod_components.architectures import FAMILIES
     from aiprod_components.pipelines import PIPELINES
+    from aiprod_components.plugins import Plugins, PluginUse
 
     if not weights and holds_model(split_name(model)[1]):
         return model, ""
@@ -53,7 +55,8 @@ def split_model(model: str, weights: str | None = None) -> tuple[str, str]:
     # - `weights` are given separately, so MODEL is not a path;
     # - the text before the slash is the name of a known model;
     # - the text after the slash is the name of a known pipeline.
-    ends_in_pipeline = weights or name in (*FAMILIES, *CATALOGUE) or pipeline in PIPELINES
+    pipelines = (*PIPELINES, *Plugins(tuple(map(PluginUse, plugins))).pipeline_names)
+    ends_in_pipeline = weights or name in (*FAMILIES, *CATALOGUE) or pipeline in pipelines
     return (name, pipeline) if slash and ends_in_pipeline else (model, "")
 
 
@@ -112,15 +115,22 @@ def resolve_args(
     return {"name": model or name_family(args["weights"])} | args | paths
 
 
-def _with_plugin_options(options: Mapping[str, Any], *, spell: FormatArgName) -> dict[str, Any]:
-    """Return the options with each PLUGIN.OPTION moved into `plugins`, and with absolute paths there. Raises AiprodError."""
-    from aiprod_components.plugins import Plugins, read_names
+def plugins_named_in(options: Mapping[str, Any], *, spell: FormatArgName = str) -> dict[str, dict[str, Any]]:
+    """Return the plugins of the option `plugins`, each with its own options. Raises InvalidRequestError."""
+    from aiprod_components.plugins import read_names
 
     try:
-        plugins = {name: dict(own or {}) for name, own in read_names(options.get("plugins")).items()}
+        return {name: dict(own or {}) for name, own in read_names(options.get("plugins")).items()}
     except (TypeError, ValueError) as error:
         problem = f"{spell('plugins')} must be a list of names, or map each name to its options, got {options['plugins']!r}"
         raise InvalidRequestError(problem, field="plugins") from error
+
+
+def _with_plugin_options(options: Mapping[str, Any], *, spell: FormatArgName) -> dict[str, Any]:
+    """Return the options with each PLUGIN.OPTION moved into `plugins`, and with absolute paths there. Raises AiprodError."""
+    from aiprod_components.plugins import Plugins
+
+    plugins = plugins_named_in(options, spell=spell)
     others: dict[str, Any] = {}
     for key, value in options.items():
         plugin, _, option = key.rpartition(".")
@@ -128,8 +138,13 @@ def _with_plugin_options(options: Mapping[str, Any], *, spell: FormatArgName) ->
             plugins[plugin][option] = value
         elif key != "plugins":
             others[key] = value
-    resolved = {use.name: use.options_with_absolute_paths for use in Plugins.load(plugins)}
-    return others | ({"plugins": resolved} if resolved else {})
+    if not plugins:
+        return others
+    from deployments.service.parsing.request_reader import check_plugin_fields
+
+    loaded = Plugins.load(plugins)
+    check_plugin_fields(loaded)
+    return others | {"plugins": {use.name: use.options_with_absolute_paths for use in loaded}}
 
 
 def _check_naming(model: str, weights: str | None, *, spell: FormatArgName) -> None:
@@ -154,6 +169,10 @@ def check_args(args: Mapping[str, Any], *, spell: FormatArgName = str) -> "Famil
 
     for name in args:
         if name not in FamilyArgs.model_fields:
+            if plugin := name.rpartition(".")[0]:
+                raise InvalidRequestError(
+                    f"{spell(name)} is for a plugin that {args['name']} lacks; name the plugin {plugin} too", field=name
+                )
             known = ", ".join(FamilyArgs.model_fields)
             raise InvalidRequestError(f"{spell(name)} is unknown; the args are {known}", field=name)
     return validated(FamilyArgs, args)

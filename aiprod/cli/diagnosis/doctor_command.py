@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from aiprod.cli.exits import FAILED, AsJson, err, first_given_option, print_json
-from aiprod.cli.models.named_models import FamilyArg, family_args, split_model
+from aiprod.cli.models.named_models import FamilyArg, FamilyPlugin, family_args, plugin_names, split_model
 from aiprod.cli.sizing.options import typical_request
 from aiprod.cli.terminal import print_fields
 from aiprod.cli.videos.outputs import check_output
@@ -33,10 +33,11 @@ def doctor(
     as_json: AsJson = False,
     model: Annotated[str | None, typer.Option(help=MODEL_HELP)] = None,
     arg: FamilyArg = None,
+    plugin: FamilyPlugin = None,
     request: Annotated[list[str] | None, typer.Option(metavar="FIELD=VALUE", help=REQUEST_HELP)] = None,
 ) -> None:
     """Show what this machine has: device, memory, disk, a running server, extras and versions."""
-    option_needing_model = first_given_option({"--arg": arg, "--request": request})
+    option_needing_model = first_given_option({"--arg": arg, "--plugin": plugin, "--request": request})
     if option_needing_model and not model:
         raise InvalidRequestError(f"{option_needing_model} needs --model; add that, or leave it out", field="model")
     if gpu:
@@ -44,7 +45,7 @@ def doctor(
 
         file = out or default_report_path(DEFAULT_REPORT)
         check_output(file)
-        named_model = _fetch_model(model, arg or [], request or []) if model else None
+        named_model = _fetch_model(model, arg or [], request or [], plugins=plugin or []) if model else None
         _check_gpus(file, only=only or "", model=named_model, as_json=as_json)
         return
     if option_needing_gpu := first_given_option({"--out": out, "--only": only, "--model": model}):
@@ -60,12 +61,12 @@ def doctor(
         raise typer.Exit(FAILED)
 
 
-def _fetch_model(model: str, args: list[str], fields: list[str]) -> "NamedModel":
+def _fetch_model(model: str, args: list[str], fields: list[str], *, plugins: list[str]) -> "NamedModel":
     from aiprod.cli.gpu_check.named_model import NamedModel
 
-    name, pipeline = split_model(model)
+    name, pipeline = split_model(model, plugins=plugin_names(args, plugins))
     request = typical_request(fields) | ({"pipeline": pipeline} if pipeline else {})
-    named_model = NamedModel(family_args(name, None, args), request)
+    named_model = NamedModel(family_args(name, None, args, plugins=plugins), request)
     named_model.fetch()
     return named_model
 

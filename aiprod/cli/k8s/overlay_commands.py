@@ -13,7 +13,7 @@ import typer
 
 from aiprod.cli import exits
 from aiprod.cli.exits import AsJson, err, json_result, print_json
-from aiprod.cli.models.named_models import MODEL_HELP, ModelsArg, args_of_models, checked
+from aiprod.cli.models.named_models import MODEL_HELP, ModelsArg, ModelsPlugin, args_of_models, checked
 from aiprod.cli.sizing.options import LatencyGoal, TypicalRequestFields, typical_request
 from aiprod.cli.videos.options import dict_without_repeats
 from aiprod.cli.videos.outputs import refuse_stdout
@@ -66,6 +66,7 @@ def init(
         typer.Option("--namespace", "-n", help="A namespace for AIPROD alone."),
     ] = "aiprod",
     arg: ModelsArg = None,
+    plugin: ModelsPlugin = None,
     request: TypicalRequestFields = None,
     slo: LatencyGoal = None,
     traffic: Annotated[
@@ -120,7 +121,7 @@ def init(
     )
     given = _read_pools(gpus, pools)
     goal = None if slo is None else parse_slo(slo)
-    families = _read_models(models, arg or ())
+    families = _read_models(models, arg or (), plugins=plugin or ())
     check_paths(families)
     with err.status("rehearsing without weights"):
         from aiprod.cli.sizing.layouts import find_costs, plan_cluster
@@ -142,6 +143,8 @@ def init(
         typer.echo("\n".join(lines_of(choice)))
     for gap in (*memory_warnings(choice.layout, given), *api_warnings(choice.layout, given), *site.gaps()):
         warn(gap)
+    if names := dict.fromkeys(name for args in families for name in args.get("plugins", ())):
+        err.say(f"the image must have the plugins {', '.join(names)}; see docs/extending/plugins.md")
     folder = shlex.quote(str(output))
     passwords = "" if trial_stores else " PGPASSWORD REDIS_PASSWORD"
     err.say(f"{output} is written; next:")
@@ -189,9 +192,9 @@ def _read_pools(gpus: str | None, file: Path | None) -> "Pools":
     return given
 
 
-def _read_models(models: Sequence[str], more: Sequence[str]) -> list[dict[str, Any]]:
+def _read_models(models: Sequence[str], more: Sequence[str], *, plugins: Sequence[str]) -> list[dict[str, Any]]:
     """Return the args of each model, with the types that a config has."""
-    families = map(checked, args_of_models(models, more))
+    families = map(checked, args_of_models(models, more, plugins=plugins))
     return [each.model_dump(mode="json", exclude_unset=True) for each in families]
 
 

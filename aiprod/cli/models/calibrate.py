@@ -6,14 +6,14 @@ number of steps, either with guidance or without. The output file can have sever
 
 import math
 from dataclasses import replace
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, cast
 
 import typer
 
 from aiprod.cli.exits import AsJson, err, print_result
-from aiprod.cli.models.named_models import FamilyArg, build_family, family_args
+from aiprod.cli.models.named_models import FamilyArg, FamilyPlugin, build_family, family_args, plugin_names
 from aiprod.cli.terminal import step_progress
 from aiprod.cli.videos.options import make_warning_printer, with_settings
 from aiprod.cli.videos.outputs import refuse_stdout
@@ -37,6 +37,7 @@ def calibrate(
     output: Annotated[Path, typer.Option("--output", "-o", help=OUTPUT_HELP, show_default=False)],
     weights: Annotated[str | None, typer.Option(help="A folder of weights for --model, or ORG/NAME on the hub.")] = None,
     arg: FamilyArg = None,
+    plugin: FamilyPlugin = None,
     threshold: Annotated[float, typer.Option(min=0, help="The estimated error up to which steps are skipped.")] = 0.06,
     most_in_a_row: Annotated[int, typer.Option(min=1, help="The most steps in a row that are skipped.")] = 2,
     retention: Annotated[
@@ -66,11 +67,12 @@ def calibrate(
 
     @cache
     def make(model: str) -> "Family":
-        args = family_args(model, weights, arg or ())
+        args = family_args(model, weights, arg or (), plugins=plugin or ())
         return build_family({name: value for name, value in args.items() if name not in SERVER_ONLY_ARGS})
 
     seeded_settings = [replace(exact_settings, seed=(settings.seed or 0) + number) for number in range(len(prompts))]
-    planned = [plan_for_model(prompt, each, make=make, weights=weights) for prompt, each in zip(prompts, seeded_settings, strict=True)]
+    plan = partial(plan_for_model, make=make, weights=weights, plugins=plugin_names(arg or (), plugin or ()))
+    planned = [plan(prompt, each) for prompt, each in zip(prompts, seeded_settings, strict=True)]
     family = planned[0].family
     make_warning_printer()([warning for each in planned for warning in each.warnings])
 

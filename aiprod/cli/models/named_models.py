@@ -1,11 +1,14 @@
 """Resolve the model that a command names, and implement `aiprod pull`.
 
-Commands name a model by the argument MODEL and the options `--weights` and `--arg`. This module turns them into the
+Commands name a model by the argument MODEL and the options `--weights`, `--arg` and `--plugin`. This module turns them into the
 family's "args": the settings from which the family is built, such as `weights` and `loras`.
 """
 
+import json
+import shlex
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
@@ -14,7 +17,17 @@ import typer
 
 from aiprod.cli.exits import AsJson, err, print_json
 from aiprod.cli.videos.options import dict_without_repeats
-from aiprod.local.model_names import DENOISER_CONFIG, INDEX, MODEL_FILE, MODULAR_INDEX, check_args, holds_model, resolve_args, split_name
+from aiprod.local.model_names import (
+    DENOISER_CONFIG,
+    INDEX,
+    MODEL_FILE,
+    MODULAR_INDEX,
+    check_args,
+    holds_model,
+    plugins_named_in,
+    resolve_args,
+    split_name,
+)
 from aiprod.local.model_names import split_model as split_model
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.digests import store_beside
@@ -34,10 +47,16 @@ FamilyArg = Annotated[
 # For commands that take several models. `street:` selects the model that is served under the name "street".
 MODELS_ARG_HELP = "An arg of every model, such as loras=FOLDER, or of one, as in street:loras=FOLDER. Can be repeated."
 ModelsArg = Annotated[list[str] | None, typer.Option("--arg", metavar="[MODEL:]NAME=VALUE", help=MODELS_ARG_HELP)]
+PLUGIN_HELP = "An installed plugin to load. Set its options as in --arg NAME.OPTION=VALUE. Can be repeated."
+FamilyPlugin = Annotated[list[str] | None, typer.Option("--plugin", metavar="NAME", help=PLUGIN_HELP)]
+ModelsPlugin = Annotated[list[str] | None, typer.Option("--plugin", metavar="[MODEL:]NAME", help=PLUGIN_HELP)]
 
 
 def pull(
-    model: Annotated[str, typer.Argument(help=MODEL_HELP, show_default=False)], arg: FamilyArg = None, as_json: AsJson = False
+    model: Annotated[str, typer.Argument(help=MODEL_HELP, show_default=False)],
+    arg: FamilyArg = None,
+    plugin: FamilyPlugin = None,
+    as_json: AsJson = False,
 ) -> None:
     """Download a model's newest commit into the cache of the Hugging Face Hub, and replace truncated or damaged files.
 
@@ -46,20 +65,21 @@ def pull(
     """
     with pulling() as pulled:
         # MODEL may name only a part of a model, such as a LoRA. Then there is no family to build.
-        if not arg and (folder := _pull_part(model, pulled)):
+        if not (arg or plugin) and (folder := _pull_part(model, pulled)):
             if as_json:
                 print_json({"folder": str(folder)})
             else:
                 typer.echo(folder)
             return
-        args = family_args(model, None, arg or ())  # None: this command has no `--weights`
+        args = family_args(model, None, arg or (), plugins=plugin or ())  # None: this command has no `--weights`
         family = build_family(args)
         family.pull()
     _store_digests(family)
     if as_json:
         print_json({**args, "folder": str(family.weights)})
     else:
-        options = "".join(f" --arg {each}" for each in arg or ())
+        given = {"--plugin": plugin or (), "--arg": arg or ()}
+        options = "".join(f" {option} {shlex.quote(value)}" for option, values in given.items() for value in values)
         err.say(f"{family.name} is in {family.weights}; serve it with: aiprod serve {model}{options}")
         typer.echo(family.weights)
 
@@ -100,32 +120,54 @@ def is_path(model: str) -> bool:
     return any("/" in name and holds_model(name) for name in (model, model.rpartition("/")[0]))
 
 
-def family_args(model: str, weights: str | None, more: Sequence[str] = ()) -> dict[str, Any]:
-    """Return the args of a family from a command's model, `--weights` and `--arg`. Raises AiprodError."""
-    return resolve_args(model, weights, dict_without_repeats(map(_split, more), option="--arg"), spell=_as_option)
+def family_args(model: str, weights: str | None, more: Sequence[str] = (), *, plugins: Sequence[str] = ()) -> dict[str, Any]:
+    """Return the args of a family from a command's model, `--weights`, `--arg` and `--plugin`. Raises AiprodError."""
+    options = _read_args(more) | {"plugins": plugin_names(more, plugins)}
+    return resolve_args(model, weights, options, spell=_as_option)
 
 
-def args_of_models(models: Sequence[str], more: Sequence[str] = ()) -> list[dict[str, Any]]:
+def plugin_names(more: Sequence[str], plugins: Sequence[str]) -> list[str]:
+    """Return the plugins that a command names for its one model, by `--plugin` or by `--arg plugins=`. Raises InvalidRequestError."""
+    return [*plugins_named_in(_read_args(more), spell=_as_option), *plugins]
+
+
+def plugin_options(family: "Family") -> list[str]:
+    """Return the words of a command line that load a family's plugins with their options."""
+    words: list[str] = []
+    for use in family.plugins:
+        words += ["--plugin", use.name]
+        for option, value in use.options_with_absolute_paths.items():
+            words += ["--arg", f"{use.name}.{option}={value if isinstance(value, str) else json.dumps(value)}"]
+    return words
+
+
+def args_of_models(models: Sequence[str], more: Sequence[str] = (), *, plugins: Sequence[str] = ()) -> list[dict[str, Any]]:
     """Return the args of models that share a server. Raises AiprodError.
 
-    An `--arg` is for all of them, or as MODEL:NAME=VALUE for the model of that name.
+    An `--arg` is for all of them, or as MODEL:NAME=VALUE for the model of that name. So is a `--plugin`, as MODEL:NAME.
     """
-    pairs = dict_without_repeats(map(_split, more), option="--arg")
+    pairs = _read_args(more)
     common = {key: value for key, value in pairs.items() if ":" not in key}
-    found = [resolve_args(model, None, common, spell=_as_option) for model in models]
+    # Without plugins, since an option that a plugin requires may be given for each model alone.
+    found = [resolve_args(model, None, common | {"plugins": None}, spell=_as_option) for model in models]
     names = _distinct_names(models, found)
-    own: dict[str, dict[str, str]] = {name: {} for name in names}
-    for key in (key for key in pairs if key not in common):
-        name, _, arg = key.partition(":")
-        if name not in own:
-            way_out = f"the models are {', '.join(names)}"
-            raise InvalidRequestError(f"--arg {key} is for an unknown model; {way_out}", field="arg")
-        own[name][arg] = pairs[key]
+    _check_models(pairs, names, option="arg")
+    _check_models(plugins, names, option="plugin")
     for number, (model, name) in enumerate(zip(models, names, strict=True)):
-        if own[name]:
-            found[number] = resolve_args(model, None, common | own[name], spell=_as_option)
+        own = {key.removeprefix(f"{name}:"): value for key, value in pairs.items() if key.startswith(f"{name}:")}
+        by_option = [each.removeprefix(f"{name}:") for each in plugins if ":" not in each or each.startswith(f"{name}:")]
+        loaded = [*plugins_named_in(common | own, spell=_as_option), *by_option]
+        if own or loaded:
+            found[number] = resolve_args(model, None, common | own | {"plugins": loaded}, spell=_as_option)
         found[number]["name"] = name
     return found
+
+
+def _check_models(keys: Iterable[str], names: Sequence[str], *, option: str) -> None:
+    """Raise InvalidRequestError for a MODEL:NAME whose model is not among `names`."""
+    for key in keys:
+        if ":" in key and key.partition(":")[0] not in names:
+            raise InvalidRequestError(f"--{option} {key} is for an unknown model; the models are {', '.join(names)}", field=option)
 
 
 def _distinct_names(models: Sequence[str], found: Sequence[dict[str, Any]]) -> list[str]:
@@ -161,10 +203,18 @@ def _as_option(arg: str) -> str:
     return "--weights" if arg == "weights" else f"--arg {arg}"
 
 
-def _split(text: str) -> tuple[str, str]:
+def _read_args(more: Sequence[str]) -> dict[str, Any]:
+    return dict_without_repeats(map(_split, more), option="--arg")
+
+
+def _split(text: str) -> tuple[str, Any]:
     name, _, value = text.partition("=")
     if not value:
         raise InvalidRequestError(f"--arg must be NAME=VALUE, such as precision=float8, got {text!r}", field="arg")
+    is_plugins_option = "." in name.rpartition(":")[2]
+    if is_plugins_option and (value.startswith(("[", "{")) or value == "null"):  # other values are converted from text
+        with suppress(ValueError):
+            return name, json.loads(value)
     return name, str(Path(value).expanduser()) if value.startswith("~") else value
 
 

@@ -6,6 +6,7 @@ The cluster runs in a child process, `deployments/local/cluster.py`.
 import errno
 import os
 import secrets
+import shlex
 import shutil
 import signal
 import socket
@@ -254,6 +255,11 @@ def _config_for(
     from deployments.config.view import ServeConfig
 
     written, families = read_config(config)
+    for family in families:
+        if family.plugins:
+            from deployments.service.parsing.request_reader import check_plugin_fields
+
+            check_plugin_fields(family.plugins)
     content = with_api_args(written.content, api_args)
     content["http_options"] = {**(content.get("http_options") or {}), "host": host, "port": port or written.proxies.http_options.port}
     if grpc := content.get("grpc_options"):
@@ -288,18 +294,19 @@ def unused_gpu_warnings(config: "ServeConfig", families: "Sequence[Family]") -> 
     Light stages are meant to run without a GPU, and models on other servers need none.
     """
     from aiprod.capacity.memory.placed_stages import find_placed_stages
-    from aiprod_components.stage_table import pool_of
-    from aiprod_components.stages import stages_of
+    from aiprod.cli.models.named_models import plugin_options
+    from aiprod_components.stages import needs_gpu, stages_of
     from deployments.machine import has_gpu
 
     if not has_gpu():
         return
     placed = {(each.family, each.stage) for each in find_placed_stages(config, families)}
     for family in families:
-        heavy = [stage for stage in stages_of(family) if not pool_of(stage).is_light and stage not in family.missing_weights]
+        heavy = [stage for stage in stages_of(family) if needs_gpu(family, stage) and stage not in family.missing_weights]
         if family.architecture.outline is not None and (left := [stage for stage in heavy if (family.name, stage) not in placed]):
             which = "every stage" if left == heavy else ", ".join(left)
-            command = f"aiprod serve --model {family.name}{'' if family.name == 'miniature' else ' --weights FOLDER'}"
+            weights = [] if family.name == "miniature" else ["--weights", "FOLDER"]
+            command = shlex.join(["aiprod", "serve", "--model", family.name, *weights, *plugin_options(family)])
             yield (
                 f"warning: this machine has a GPU, but {family.name} computes {which} on the CPU; give stages num_gpus in their "
                 f"ray_actor_options, or have a config made for this machine: {command}"

@@ -21,6 +21,7 @@ from aiprod.cli.terminal import (
 )
 from aiprod.cli.videos.outputs import refuse_stdout
 from aiprod.default_config import DEFAULT_CONFIG
+from aiprod.local.model_names import DEFAULT_FAMILY
 from aiprod_components.errors import ConfigError, InvalidRequestError
 
 
@@ -32,6 +33,7 @@ def serve(
     model: Annotated[str | None, typer.Option(help="Serve this model, such as ltx2, with a config made for this machine's GPUs.")] = None,
     weights: Annotated[str | None, typer.Option(help="The folder of weights for --model, or ORG/NAME on the Hugging Face Hub.")] = None,
     arg: named_models.ModelsArg = None,
+    plugin: named_models.ModelsPlugin = None,
     pools: AsPools = False,
     request: TypicalRequestFields = None,
     slo: LatencyGoal = None,
@@ -62,7 +64,7 @@ def serve(
     """Run the server on this machine until Ctrl-C. Prints a line for each video that is made."""
     refuse_stdout(save)  # --save must name a file
     # The settings of each model that the command line names. If it names any, a config is generated for them.
-    families = _families_to_serve(names or (), model=model, weights=weights, more=arg or (), config=config, save=save)
+    families = _families_to_serve(names or (), model=model, weights=weights, more=arg or (), plugins=plugin or (), config=config, save=save)
     if not families and (pools or request or slo is not None):
         option = first_given_option({"--pools": pools, "--request": request}) or "--slo"
         raise InvalidRequestError(f"{option} needs --model, such as --model ltx2", field="model")
@@ -128,9 +130,21 @@ def _key_command(config: Path | None, data: Path | None) -> str:
 
 
 def _families_to_serve(
-    names: Sequence[str], *, model: str | None, weights: str | None, more: Sequence[str], config: Path | None, save: Path | None
+    names: Sequence[str],
+    *,
+    model: str | None,
+    weights: str | None,
+    more: Sequence[str],
+    plugins: Sequence[str],
+    config: Path | None,
+    save: Path | None,
 ) -> list[dict[str, Any]]:
     """Return the args of the families for which a config is made; none where there is one already."""
+    if plugins and config is not None:
+        way_out = f"add `plugins: [{', '.join(plugins)}]` to the args of its models, or leave out --config"
+        raise InvalidRequestError(f"--plugin does not change the config {config}; {way_out}", field="plugin")
+    if plugins and not names and model is None and weights is None:
+        names = [DEFAULT_FAMILY]
     if model is not None and len(names) > 1:
         way_out = f"name each as in {model}={names[0]}"
         raise InvalidRequestError(f"--model {model} is for one model, not {len(names)}; {way_out}", field="model")
@@ -144,8 +158,8 @@ def _families_to_serve(
     if config is not None:
         raise InvalidRequestError(f"{'--model' if model else name} makes a config of its own; leave out --config", field="config")
     if model is None:
-        return named_models.args_of_models(names, more)
-    return [named_models.family_args(model, name or weights, more)]
+        return named_models.args_of_models(names, more, plugins=plugins)
+    return [named_models.family_args(model, name or weights, more, plugins=plugins)]
 
 
 def _say_lines(text: str) -> None:

@@ -14,7 +14,7 @@ import typer
 from aiprod.capacity.shipped_configs import shipped_configs
 from aiprod.cli.exits import AsJson, ServerUrl, err, print_json, warn
 from aiprod.cli.groups import group
-from aiprod.cli.models.named_models import ModelsArg, args_of_models, checked
+from aiprod.cli.models.named_models import ModelsArg, ModelsPlugin, args_of_models, checked
 from aiprod.cli.sizing.options import MAX_JOBS, TypicalRequestFields, typical_request
 from aiprod.cli.terminal import Terminal, make_table
 from aiprod.cli.videos.outputs import check_output
@@ -53,6 +53,7 @@ def plan(
     model: Annotated[list[str] | None, typer.Option(help="A model to place. Can be repeated. [default: the models of --config]")] = None,
     gpus: Annotated[str | None, typer.Option(help=GPUS_HELP)] = None,
     arg: ModelsArg = None,
+    plugin: ModelsPlugin = None,
     request: TypicalRequestFields = None,
     server: Annotated[str | None, typer.Option(metavar="URL", help="Plan from the requests and times of this server's past jobs.")] = None,
     traffic: TrafficFile = None,
@@ -82,18 +83,18 @@ def plan(
         _refuse("and --gpus both name the GPUs; leave one out", pools=pools != POOLS)
     hardware = read_model(pools, Pools) if gpus is None else Pools(pools=parse_gpus(gpus))
     if any(pool.stages for pool in hardware.pools):
-        _refuse("needs GPUs, such as --gpus H100:8", model=model, arg=arg, request=request, server=server)
+        _refuse("needs GPUs, such as --gpus H100:8", model=model, arg=arg, plugin=plugin, request=request, server=server)
         _simulate(traffic, SLO if slo is None else slo, hardware, times=times, config=config, output=output, as_json=as_json)
         return
     goal = None if slo is None else parse_slo(slo)
-    _refuse("needs --model; a config has the args of its own models", arg=arg and not model)
+    _refuse("needs --model; a config has the args of its own models", arg=arg and not model, plugin=plugin and not model)
     with err.status("rehearsing without weights"):
         from aiprod.capacity.layouts.report import check_goal
         from aiprod.capacity.serve_config import read_served
         from aiprod.cli.sizing.layouts import find_costs, plan_cluster
 
         served = read_served(config)
-        named = args_of_models(model or (), arg or ())
+        named = args_of_models(model or (), arg or (), plugins=plugin or ())
         costs = find_costs(
             named or list(served.config.served_args.values()),
             hardware.pools,

@@ -10,7 +10,7 @@ import typer
 from aiprod.capacity.gpus import OLDER_GPUS, GPUKind, find_gpu, format_bytes
 from aiprod.capacity.shipped_configs import shipped_configs
 from aiprod.cli.exits import AsJson, err, print_json, warn
-from aiprod.cli.models.named_models import FamilyArg, build_family, checked, family_args, split_model
+from aiprod.cli.models.named_models import FamilyArg, FamilyPlugin, build_family, checked, family_args, plugin_names, split_model
 from aiprod.cli.sizing.options import AsPools
 from aiprod.cli.terminal import Terminal, make_table
 from aiprod.cli.videos.outputs import check_output
@@ -40,6 +40,7 @@ def fit(
     acceleration: Annotated[str | None, typer.Option(help="none (exact) or regular (fast). [default: the model's]")] = None,
     weights: Annotated[str | None, typer.Option(help="The folder of weights, or ORG/NAME. Only its config files are read.")] = None,
     arg: FamilyArg = None,
+    plugin: FamilyPlugin = None,
     picture: Annotated[bool, typer.Option("--picture", help="Plan image-to-video. Implied for a model that needs an image.")] = False,
     save: Annotated[
         Path | None, typer.Option(help="Write a serve config for this machine's GPUs. If it has none, for --count GPUs of the kind --card.")
@@ -54,8 +55,8 @@ def fit(
     """
     from aiprod_components.pipelines import REQUIRED_MEDIA
 
-    name, pipeline = split_model(model, weights)
-    args = family_args(name, weights, arg or ())
+    name, pipeline = split_model(model, weights, plugins=plugin_names(arg or (), plugin or ()))
+    args = family_args(name, weights, arg or (), plugins=plugin or ())
     if save is not None:
         check_output(save)
         check_unedited(save, field="save")
@@ -142,7 +143,7 @@ def _family(args: dict[str, Any], pipeline: str) -> "Family":
     given = checked(args).model_dump(exclude_unset=True)
     if (published := family_without_weights(args["name"], hint=pipeline, options=given)) is None:
         return build_family(args | {"weights": RANDOM_WEIGHTS})
-    options = given.keys() - {"name", *ACCELERATION_ARGS, "tiny_decoder"}
+    options = given.keys() - {"name", *ACCELERATION_ARGS, "tiny_decoder", "plugins"}
     if others := options - set(published.options.names()) | options & set(published.options.hub_options):
         raise InvalidRequestError(f"--arg {min(others)} needs the model's folder; name it with --weights", field="arg")
     title = published.title.replace(published.options.dtype_name, given.get("precision", published.options.dtype_name))

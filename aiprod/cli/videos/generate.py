@@ -4,6 +4,7 @@ import os
 from collections.abc import Container, Sequence
 from contextlib import nullcontext
 from dataclasses import asdict, replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -65,6 +66,7 @@ def generate(
     local: Annotated[bool, typer.Option("--local", help="Make the video in this process, even if a server answers.")] = False,
     weights: Weights = None,
     arg: named_models.FamilyArg = None,
+    plugin: named_models.FamilyPlugin = None,
     as_json: AsJson = False,
     user: Annotated[str | None, typer.Option(help="Your end user, whom the server records for usage and erasure.")] = None,
     *,
@@ -80,7 +82,7 @@ def generate(
         settings = with_format_of_path(settings, output)
     settings = with_image_defaults(settings)
     # The option that forces the video to be made in this process, if any.
-    local_option = exits.first_given_option({"--local": local, "--weights": weights, "--arg": arg})
+    local_option = exits.first_given_option({"--local": local, "--weights": weights, "--arg": arg, "--plugin": plugin})
     if settings.model and named_models.is_path(settings.model):
         local_option = "a folder as --model"
     if server and local_option:
@@ -96,7 +98,7 @@ def generate(
         video = _ask(server_url, prompt, settings, warn=warn)
     else:
         with killed_if_stuck(), nullcontext() if local_option else confirming_downloads():
-            video = _run_here(prompt, settings, weights=weights, more=arg or (), warn=warn)
+            video = _run_here(prompt, settings, weights=weights, more=arg or (), plugins=plugin or (), warn=warn)
     if output is None:
         output = write_named_by(prompt, video.data, video.media_type)
         size = len(video.data)
@@ -117,14 +119,22 @@ def generate(
 
 @with_settings
 @shipped_configs(exits.warn)
-def plan(prompt: Prompt, as_json: AsJson = False, *, settings: VideoSettings) -> None:
+def plan(
+    prompt: Prompt,
+    arg: named_models.FamilyArg = None,
+    plugin: named_models.FamilyPlugin = None,
+    as_json: AsJson = False,
+    *,
+    settings: VideoSettings,
+) -> None:
     """Show the steps that a video would take and the work of each. Needs no server and no weights."""
     from aiprod.cli.videos.inprocess import family_named, plan_for_model
     from aiprod_components.plan import cost_of
     from deployments.service.catalogue import describe_plan
 
     settings = with_image_defaults(settings)
-    planned = plan_for_model(prompt, settings, make=family_named)
+    make = partial(family_named, more=arg or (), plugins=plugin or ())
+    planned = plan_for_model(prompt, settings, make=make, plugins=named_models.plugin_names(arg or (), plugin or ()))
     described = describe_plan(planned)
     if as_json:
         print_json(described)
@@ -211,12 +221,15 @@ def _check_lora_folder(family: "Family", plan: "Plan", *, asked_for: Container[s
         )
 
 
-def _run_here(prompt: str, settings: VideoSettings, *, weights: str | None, more: Sequence[str], warn: Warn) -> GeneratedVideo:
+def _run_here(
+    prompt: str, settings: VideoSettings, *, weights: str | None, more: Sequence[str], plugins: Sequence[str], warn: Warn
+) -> GeneratedVideo:
     from aiprod.cli.videos import inprocess
 
-    planned = inprocess.plan_for_model(
-        prompt, settings, make=lambda model: named_models.build_family(named_models.family_args(model, weights, more)), weights=weights
-    )
+    def make(model: str) -> "Family":
+        return named_models.build_family(named_models.family_args(model, weights, more, plugins=plugins))
+
+    planned = inprocess.plan_for_model(prompt, settings, make=make, weights=weights, plugins=named_models.plugin_names(more, plugins))
     _check_lora_folder(planned.family, planned.plan, asked_for=settings.loras or ())
     if planned.family.warning:
         exits.warn(f"{planned.family.name}: {planned.family.warning}")
