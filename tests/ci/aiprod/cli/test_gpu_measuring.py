@@ -15,6 +15,9 @@ from aiprod.cli.gpu_check.model_checks import compare_frames
 from aiprod.cli.gpu_check.named_model import NamedModel
 from aiprod.cli.main import app
 from aiprod_components.kernels import fused
+from tests.support.plugins import example
+
+__all__ = ["example"]
 
 TOKENS = 5 * COMPARED_TOKENS
 
@@ -31,6 +34,16 @@ def test_a_named_model_is_timed_profiled_and_compared_with_its_reference(tmp_pat
     assert min(length["first_seconds"], length["second_seconds"]) > 0
     assert kernels["steps"].keys() == warm["steps"].keys() and kernels["steps"]["video"]["kernels"]
     assert frames["psnr"] is None or frames["psnr"] > 40
+
+
+@pytest.mark.slow
+def test_a_plugins_stage_is_timed_and_the_frames_before_it_are_compared(example, tmp_path, monkeypatch):
+    monkeypatch.setattr(os, "environ", {**os.environ, "AIPROD_DEVICE": "cpu"})
+    request = {"pipeline": "distilled", "num_frames": 9, "enlarge": 2}
+    checker = Checker(tmp_path, 0, NamedModel({"name": "miniature", "plugins": example}, request))
+    cold, frames = (checker.run(name) for name in checker.names() if name.endswith(("cold video", "frames")))
+    assert (cold.verdict, frames.verdict) == ("passed", "passed"), (cold, frames)
+    assert cold.figures["steps"]["enlarger"]["seconds"] > 0
 
 
 @pytest.mark.parametrize("name", fused.all_kernels())
