@@ -68,16 +68,24 @@ class PluginUse:
     @property
     def options_with_absolute_paths(self) -> dict[str, Any]:
         """The options that the config sets, for a process that runs in another folder."""
-        paths = self.paths
-        given = json.loads(self.options_json)
-        return {name: str(path.absolute()) if (path := paths.get(f"{self.name}.{name}")) else value for name, value in given.items()}
+        absolute = {place: str(path.absolute()) for place, path in self.paths.items()}
+        return _with_replaced(json.loads(self.options_json), absolute, place=self.name)
 
     @property
     def options_without_paths(self) -> str:
         """The options that the config sets, as JSON. Paths are left out: a file counts by its content, wherever it lies."""
-        paths = self.paths
-        given = json.loads(self.options_json)
-        return json.dumps({name: value for name, value in given.items() if f"{self.name}.{name}" not in paths})
+        return json.dumps(_with_replaced(json.loads(self.options_json), dict.fromkeys(self.paths), place=self.name))
+
+
+def _with_replaced(value: Any, replacements: Mapping[str, object], *, place: str) -> Any:
+    """Return JSON data with the values at some places replaced. A place is written as in `acme.weights.0`."""
+    if place in replacements:
+        return replacements[place]
+    if isinstance(value, dict):
+        return {key: _with_replaced(item, replacements, place=f"{place}.{key}") for key, item in value.items()}
+    if isinstance(value, list):
+        return [_with_replaced(item, replacements, place=f"{place}.{index}") for index, item in enumerate(value)]
+    return value
 
 
 def _paths_in(value: Any, *, place: str) -> Iterator[tuple[str, Path]]:

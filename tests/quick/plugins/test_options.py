@@ -1,0 +1,34 @@
+"""The files that a plugin's options name."""
+
+import shutil
+
+from aiprod.local.model_names import resolve_args
+from aiprod_components.architectures import make_family
+
+SOURCE = """
+class Options(BaseModel):
+    weights: dict[str, list[Path]]
+    label: str = ""
+plugin = Plugin(options=Options)
+"""
+
+
+def test_paths_become_absolute_however_deep_they_lie(site, tmp_path, monkeypatch):
+    site.add("acme", SOURCE)
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "a.pt").touch()
+    args = resolve_args("miniature", None, {"plugins": {"acme": {"weights": {"small": ["a.pt"]}, "label": "a.pt"}}})
+    assert args["plugins"] == {"acme": {"weights": {"small": [str(tmp_path / "a.pt")]}, "label": "a.pt"}}
+
+
+def test_a_folder_counts_by_its_content_wherever_it_lies(site, tmp_path):
+    def fingerprint(folder):
+        return make_family("miniature", plugins={"acme": {"weights": {"small": [str(folder)]}}}).fingerprint
+
+    site.add("acme", SOURCE)
+    (first := tmp_path / "first").mkdir()
+    (first / "a.pt").write_text("one")
+    moved = shutil.copytree(first, tmp_path / "moved")
+    assert fingerprint(moved) == fingerprint(first)
+    (moved / "a.pt").write_text("other")
+    assert fingerprint(moved) != fingerprint(first)
