@@ -6,7 +6,7 @@
             print(event)
         Path("ball.mp4").write_bytes(client.download(video.id))
 
-The protobuf messages are defined in `deployments/api/proto/aiprod/v1/video.proto`.
+The protobuf messages are defined in `video.proto`, beside this file.
 """
 
 import json

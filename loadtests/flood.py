@@ -27,8 +27,8 @@ import grpc
 
 from aiprod.cli.serving.local_server import free_port, running_server
 from aiprod.default_config import DEFAULT_CONFIG
-from deployments.api.proto.aiprod.v1 import video_pb2 as pb
-from deployments.api.proto.aiprod.v1.video_pb2_grpc import VideoServiceStub
+from aiprod_client import video_pb2 as pb
+from aiprod_client.video_pb2_grpc import VideoServiceStub
 from deployments.config.defaults import API
 from deployments.config.settings import ApiArgs
 from deployments.jobs.tenants import Tenant

@@ -22,11 +22,11 @@ from typing import Any
 
 import grpc
 
+from aiprod_client import video_pb2 as pb
+from aiprod_client.video_pb2_grpc import VideoServiceStub
 from benchmarks.control_plane.simulated import DATABASES, Simulated, server_with_keys
 from benchmarks.measuring import read_options, save
 from benchmarks.scaling.simulated_gpus import take_waits
-from deployments.api.proto.aiprod.v1 import video_pb2 as pb
-from deployments.api.proto.aiprod.v1.video_pb2_grpc import VideoServiceStub
 from loadtests.flood import ACCEPTED, REFUSED, Clients, bearer, beside, connected, count_outcomes, metadata, new_video
 
 SMALL = {"pipeline": "distilled", "size": "128x128", "num_frames": 9}

@@ -28,13 +28,13 @@ from aiprod.capacity.timing.times import Times
 from aiprod.capacity.traffic import Traffic
 from aiprod.cli.main import app
 from aiprod.training.miniature.objectives import COMPONENTS
+from aiprod_client import video_pb2
 from aiprod_components import errors
 from aiprod_components.architectures import make_family
 from aiprod_components.pipelines import PIPELINES, fields_of, parse_request
 from aiprod_components.plan import describe
 from deployments.api.http.documents import PROBLEM
 from deployments.api.http.errors import CODES
-from deployments.api.proto.aiprod.v1 import video_pb2
 from deployments.api.reference import describe_miniature
 from deployments.config.autoscaling import POLICY, PolicyArgs
 from deployments.config.serve_config import BUILDERS

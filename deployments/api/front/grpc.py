@@ -16,6 +16,8 @@ from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 from ray.serve.exceptions import RequestCancelledError
 
+from aiprod_client import video_pb2 as pb
+from aiprod_client.video_pb2_grpc import add_VideoServiceServicer_to_server
 from aiprod_components.errors import AiprodError, OverloadedError, UnavailableError
 from deployments import ray_internals
 from deployments.addresses import Address, is_wildcard, join_address
@@ -26,8 +28,6 @@ from deployments.api.grpc.errors import STATUS_TRAILER, status_code_of, status_o
 from deployments.api.grpc.file_chunks import FileChunks
 from deployments.api.leaving import is_behind_haproxy
 from deployments.api.peer_users import IS_OWNER_KEY, is_owners_call
-from deployments.api.proto.aiprod.v1 import video_pb2 as pb
-from deployments.api.proto.aiprod.v1.video_pb2_grpc import add_VideoServiceServicer_to_server
 from deployments.head.listeners import close_wildcard_listeners, single_listen_host
 from deployments.service.file_ranges import VIA_FRONT_KEY
 from deployments.service.problems import problem_of

@@ -1,1 +1,1 @@
-"""Serve the gRPC API. Start with `servicer.py`; the messages are in `deployments.api.proto`."""
+"""Serve the gRPC API. Start with `servicer.py`; the messages are in `aiprod_client/video.proto`."""

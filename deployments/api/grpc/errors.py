@@ -13,8 +13,8 @@ from google.rpc.error_details_pb2 import BadRequest, ErrorInfo, RequestInfo, Ret
 from google.rpc.status_pb2 import Status
 from grpc import StatusCode
 
+from aiprod_client.video_pb2 import Refusal
 from aiprod_components.errors import VideoFailedError
-from deployments.api.proto.aiprod.v1.video_pb2 import Refusal
 from deployments.service.problems import Problem
 
 # Max characters of a status message. The constant's name follows gRPC's Python API, which calls that message `details`.

@@ -7,7 +7,7 @@ pass through the ingress. If the proxy runs without the front, the ingress reads
 import json
 from dataclasses import asdict, dataclass
 
-from deployments.api.proto.aiprod.v1 import video_pb2 as pb
+from aiprod_client import video_pb2 as pb
 from deployments.service.file_ranges import FileRange
 
 MAGIC_PREFIX = b"\0"  # marks a serialized FileChunks: no protobuf message begins with this byte

@@ -26,10 +26,10 @@ from google.protobuf.message import Message
 from ray.exceptions import TaskCancelledError
 from ray.serve.grpc_util import RayServegRPCContext
 
+from aiprod_client import video_pb2 as pb
 from deployments.api.failed_requests import report_error
 from deployments.api.grpc.errors import STATUS_TRAILER, EndedJobError, status_code_of, status_of
 from deployments.api.grpc.health import HEALTH_RPCS
-from deployments.api.proto.aiprod.v1 import video_pb2 as pb
 from deployments.api.request_metrics import CountedRequest, measure_request
 from deployments.api.tracing import TRACED_RPCS as RPCS_TRACED
 from deployments.api.tracing import TRACEPARENT

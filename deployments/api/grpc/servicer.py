@@ -13,6 +13,7 @@ from urllib.parse import unquote
 from google.protobuf.message import Message
 from ray.serve.grpc_util import RayServegRPCContext
 
+from aiprod_client import video_pb2 as pb
 from aiprod_components import errors
 from aiprod_components.pipelines.request.field_errors import validated
 from deployments.addresses import is_loopback
@@ -26,7 +27,6 @@ from deployments.api.grpc.uploads import receive_media
 from deployments.api.heartbeats import with_heartbeats
 from deployments.api.local_clients import check_local, check_same_user
 from deployments.api.peer_users import IS_OWNER_KEY, is_owners_call
-from deployments.api.proto.aiprod.v1 import video_pb2 as pb
 from deployments.api.proto.messages import (
     model_message,
     read_body,

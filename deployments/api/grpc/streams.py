@@ -10,10 +10,10 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from itertools import count
 from typing import Any
 
+from aiprod_client import video_pb2 as pb
 from aiprod_components import errors
 from deployments.api.failed_requests import report_error
 from deployments.api.grpc.errors import refusal_of
-from deployments.api.proto.aiprod.v1 import video_pb2 as pb
 from deployments.api.proto.messages import video_message
 from deployments.api.request_metrics import count_streamed
 from deployments.failures import Failure, failure_of

@@ -4,9 +4,9 @@ import asyncio
 from collections.abc import AsyncIterator
 from typing import IO
 
+from aiprod_client.video_pb2 import UploadMediaRequest
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.media.readers.video_probe import MAX_BYTES
-from deployments.api.proto.aiprod.v1.video_pb2 import UploadMediaRequest
 from deployments.service.upload_budget import IDLE_TIMEOUT_SECONDS, ChargeBytes
 
 

@@ -1,1 +1,1 @@
-"""Hold the gRPC messages that are generated from video.proto, and convert them (`messages.py`)."""
+"""Convert the gRPC messages (`messages.py`). `aiprod_client` has video.proto and the code that is generated from it."""

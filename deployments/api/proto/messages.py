@@ -8,8 +8,8 @@ from google.protobuf.json_format import Parse, ParseDict
 from google.protobuf.message import Message
 from google.protobuf.struct_pb2 import ListValue, Struct, Value
 
+from aiprod_client.video_pb2 import Model, Video
 from aiprod_components.errors import InvalidRequestError
-from deployments.api.proto.aiprod.v1.video_pb2 import Model, Video
 from deployments.service.documents import videos
 from deployments.service.parsing.body import (
     MAX_BYTES,

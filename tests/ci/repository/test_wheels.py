@@ -9,6 +9,9 @@ import pytest
 
 from aiprod_components.files.digests import DIGESTS_FILE_NAME
 from deployments.version import find_version
+from testbed.servers.api import make_api
+from tests.support.deployments.api.grpc.serving import serving_grpc
+from tests.support.docs.pages import select
 
 ROOT = Path(__file__).parents[3]
 PACKAGES = ("aiprod", "aiprod_components", "deployments")
@@ -60,3 +63,16 @@ def test_either_wheel_has_the_whole_client_and_no_file_is_in_both(server: dict[s
     assert {name.removeprefix(OWN_CLIENT): data for name, data in server.items() if name.startswith(OWN_CLIENT)} == client
     assert server["aiprod.pth"].decode().strip() + "/" == OWN_CLIENT
     assert server.keys() & client.keys() == set()
+
+
+def test_the_manuals_call_of_the_grpc_stub_needs_only_the_clients_wheel(client: dict[str, bytes], tmp_path: Path) -> None:
+    assert "aiprod_client/video.proto" in client
+    for name, data in client.items():
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_bytes(data)
+    (example,) = select("grpc: VideoServiceStub")
+    without_server = f"import sys; sys.modules.update(dict.fromkeys({(*PACKAGES, 'ray')}))\n"  # importing these then fails
+    with serving_grpc(make_api(tmp_path / "data")) as address:
+        program = without_server + example.code.replace("127.0.0.1:9000", address)
+        ran = subprocess.run([sys.executable, "-c", program], cwd=tmp_path, check=True, stdout=subprocess.PIPE, text=True)
+    assert ran.stdout.startswith("video_") and ran.stdout.endswith(" False\n")

@@ -9,7 +9,7 @@ from itertools import count
 import grpc
 import httpx2
 
-from deployments.api.proto.aiprod.v1 import video_pb2, video_pb2_grpc
+from aiprod_client import video_pb2, video_pb2_grpc
 from tests.support.bodies import NUM_FRAMES, needed_by
 from tests.support.kuberay.node import until
 

@@ -16,8 +16,8 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response, StreamingResponse
 from starlette.routing import Route
 
-from deployments.api.proto.aiprod.v1 import video_pb2 as pb
-from deployments.api.proto.aiprod.v1.video_pb2_grpc import VideoServiceServicer, add_VideoServiceServicer_to_server
+from aiprod_client import video_pb2 as pb
+from aiprod_client.video_pb2_grpc import VideoServiceServicer, add_VideoServiceServicer_to_server
 from tests.support.scripted import event
 from tests.support.served import Server
 

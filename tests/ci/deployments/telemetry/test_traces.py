@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from deployments.api.proto.aiprod.v1 import video_pb2 as pb
+from aiprod_client import video_pb2 as pb
 from deployments.telemetry import span_names
 from tests.support.deployments.telemetry.traces import STEPS, job_is_told
 from tests.support.graph import TIMEOUT, Graph
@@ -106,7 +106,7 @@ def test_cached_steps_are_listed_in_the_attempts_span(spans, http, collector):
 def test_grpc_takes_on_a_clients_trace_too(graph: Graph, collector):
     import grpc
 
-    from deployments.api.proto.aiprod.v1.video_pb2_grpc import VideoServiceStub
+    from aiprod_client.video_pb2_grpc import VideoServiceStub
 
     trace_id = secrets.token_hex(16)
     with grpc.insecure_channel(f"127.0.0.1:{graph.grpc_port}") as channel:

@@ -7,8 +7,8 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 from ray.exceptions import TaskCancelledError
 
-from deployments.api.proto.aiprod.v1 import video_pb2 as pb
-from deployments.api.proto.aiprod.v1.video_pb2_grpc import VideoServiceStub
+from aiprod_client import video_pb2 as pb
+from aiprod_client.video_pb2_grpc import VideoServiceStub
 from deployments.jobs.records import Claim
 from deployments.telemetry.span_export import flush
 from deployments.telemetry.span_names import RPC_STATUS

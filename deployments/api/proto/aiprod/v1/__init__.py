@@ -1,1 +1,1 @@
-"""Hold version 1 of the gRPC API: `video.proto`, and the code that protoc generates from it."""
+"""Link to `video.proto` and its generated code in `aiprod_client`. Users' programs and configs may name this path."""

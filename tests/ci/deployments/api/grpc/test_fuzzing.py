@@ -6,8 +6,8 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from aiprod_client.grpc_client import GrpcClient, ask_for
+from aiprod_client.video_pb2 import Video
 from deployments.api.grpc.serve_methods import RPCS
-from deployments.api.proto.aiprod.v1.video_pb2 import Video
 from tests.support.deployments.api.grpc.fuzzing import call, check, requests_of
 from tests.support.parameters import slow_but
 

@@ -14,9 +14,9 @@ from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoRe
 
 from aiprod_client.grpc_client import GrpcClient, ask_for
 from aiprod_client.settings import VideoSettings
+from aiprod_client.video_pb2 import GetVideoRequest, Video, WatchVideoRequest
+from aiprod_client.video_pb2_grpc import VideoServiceStub
 from deployments.api.grpc.serve_methods import RPCS
-from deployments.api.proto.aiprod.v1.video_pb2 import GetVideoRequest, Video, WatchVideoRequest
-from deployments.api.proto.aiprod.v1.video_pb2_grpc import VideoServiceStub
 from tests.support.deployments.api.asking import eventually
 from tests.support.deployments.api.grpc.fuzzing import call
 from tests.support.graph import TIMEOUT, Graph

@@ -14,6 +14,8 @@ from google.rpc.status_pb2 import Status
 from ray.exceptions import RayTaskError
 from ray.serve.grpc_util import RayServegRPCContext
 
+from aiprod_client import video_pb2 as pb
+from aiprod_client.video_pb2_grpc import VideoServiceStub
 from aiprod_components.errors import AiprodError
 from deployments.api.front import admission, downloads
 from deployments.api.front.admission import MAX_SLOTS_PER_TENANT
@@ -22,8 +24,6 @@ from deployments.api.front.grpc import front_handlers
 from deployments.api.front.http import HttpFront
 from deployments.api.front_calls import FrontCalls
 from deployments.api.grpc.servicer import GrpcService
-from deployments.api.proto.aiprod.v1 import video_pb2 as pb
-from deployments.api.proto.aiprod.v1.video_pb2_grpc import VideoServiceStub
 from deployments.service.file_ranges import CHUNK_BYTES, FileRange
 from testbed.servers.api import make_api
 from tests.support.deployments.api.grpc.serving import Ingress, health

@@ -12,11 +12,11 @@ from ray.serve.exceptions import BackPressureError
 
 from aiprod_client.errors import AiprodClientError
 from aiprod_client.grpc_client import GrpcClient, ask_for
+from aiprod_client.video_pb2 import CreateVideoRequest, Video
 from aiprod_components.errors import AiprodError, BusyError, CheckpointError, InvalidRequestError, RateLimitedError
 from deployments.api.grpc.errors import MAX_DETAILS_LENGTH
 from deployments.api.grpc.serve_methods import RPCS
 from deployments.api.grpc.servicer import is_local
-from deployments.api.proto.aiprod.v1.video_pb2 import CreateVideoRequest, Video
 from deployments.failures import Failure, failure_of, is_transient
 from deployments.service.problems import status_of
 from testbed.servers.api import Api, make_api

@@ -2,6 +2,7 @@
 
 import importlib.util
 import inspect
+import pickle
 import subprocess
 import sys
 from pathlib import Path
@@ -13,7 +14,7 @@ from deployments.api.grpc.servicer import GrpcService
 from tests.support.deployments.api.grpc.serving import Ingress
 
 ROOT = Path(__file__).parents[5]
-PROTO = Path("deployments/api/proto/aiprod/v1/video.proto")
+PROTO = Path("aiprod_client/video.proto")
 GENERATED = ("video_pb2.py", "video_pb2.pyi", "video_pb2_grpc.py")
 
 
@@ -24,6 +25,14 @@ def test_the_generated_code_is_what_protoc_makes_of_the_proto(tmp_path: Path) ->
     for name in GENERATED:
         fresh = (tmp_path / PROTO.parent / name).read_text(encoding="utf-8")
         assert (ROOT / PROTO.parent / name).read_text(encoding="utf-8") == fresh, f"{name} is not of this video.proto; generate it anew"
+
+
+def test_the_path_below_deployments_has_the_same_messages_and_a_stub() -> None:
+    from aiprod_client.video_pb2 import GetVideoRequest
+    from deployments.api.proto.aiprod.v1 import video_pb2, video_pb2_grpc
+
+    assert pickle.loads(pickle.dumps(video_pb2.GetVideoRequest(id="video_1"))) == GetVideoRequest(id="video_1")
+    assert callable(video_pb2_grpc.VideoServiceStub) and callable(video_pb2_grpc.add_VideoServiceServicer_to_server)
 
 
 @pytest.mark.parametrize("rpc", list(RPCS), ids=lambda rpc: rpc.name)

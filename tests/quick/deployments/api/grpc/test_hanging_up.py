@@ -11,9 +11,9 @@ from ray.exceptions import TaskCancelledError
 
 from aiprod_client.errors import AiprodClientError
 from aiprod_client.grpc_client import GrpcClient, ask_for
+from aiprod_client.video_pb2 import Video
+from aiprod_client.video_pb2_grpc import VideoServiceStub
 from deployments.api.grpc.servicer import GrpcService
-from deployments.api.proto.aiprod.v1.video_pb2 import Video
-from deployments.api.proto.aiprod.v1.video_pb2_grpc import VideoServiceStub
 from testbed.servers.api import Api
 from tests.support.deployments.api.asking import eventually
 from tests.support.deployments.api.grpc.serving import Ingress, health

@@ -5,8 +5,8 @@ from itertools import islice
 import grpc
 import pytest
 
-from deployments.api.proto.aiprod.v1 import video_pb2 as pb
-from deployments.api.proto.aiprod.v1.video_pb2_grpc import VideoServiceStub
+from aiprod_client import video_pb2 as pb
+from aiprod_client.video_pb2_grpc import VideoServiceStub
 from testbed.servers.api import FILES, make_api
 from tests.support.deployments.api.asking import eventually
 from tests.support.deployments.api.databases import add_empty_database

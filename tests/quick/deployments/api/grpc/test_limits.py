@@ -6,9 +6,9 @@ from contextlib import ExitStack
 import grpc
 import pytest
 
+from aiprod_client import video_pb2 as pb
 from aiprod_components.errors import RateLimitedError
 from deployments.api.grpc.serve_methods import RPCS
-from deployments.api.proto.aiprod.v1 import video_pb2 as pb
 from deployments.service.auth import Caller
 from testbed.servers.api import make_api
 from tests.support.deployments.api.asking import NOBODY

@@ -6,9 +6,9 @@ import pytest
 from google.protobuf.json_format import MessageToDict
 
 from aiprod_client import AiprodClientError, VideoSettings
+from aiprod_client import video_pb2 as pb
 from aiprod_client.grpc_client import GrpcClient, ask_for
 from deployments.api.grpc.serve_methods import RPCS, method_of
-from deployments.api.proto.aiprod.v1 import video_pb2 as pb
 from testbed.servers.api import FILES, make_api
 from tests.support.deployments.api.databases import add_empty_database
 from tests.support.deployments.api.grpc.fuzzing import call_at

@@ -14,9 +14,9 @@ import pytest
 
 from aiprod_client import NoAnswerError
 from aiprod_client.grpc_client import CHANNEL_OPTIONS, GrpcClient, ask_for
+from aiprod_client.video_pb2 import CreateVideosRequest, FollowVideosRequest
+from aiprod_client.video_pb2_grpc import VideoServiceStub
 from deployments.api.grpc import streams as grpc_streams
-from deployments.api.proto.aiprod.v1.video_pb2 import CreateVideosRequest, FollowVideosRequest
-from deployments.api.proto.aiprod.v1.video_pb2_grpc import VideoServiceStub
 from deployments.service import follower
 from deployments.service.auth import Caller
 from deployments.service.videos import MAX_STREAMS

@@ -11,8 +11,8 @@ from google.protobuf.json_format import MessageToDict
 from aiprod_client.errors import AiprodClientError
 from aiprod_client.grpc_client import GrpcClient, ask_for
 from aiprod_client.settings import Keyframe, VideoSettings
+from aiprod_client.video_pb2 import CreateVideoRequest, DownloadVideoRequest, EditVideoRequest, ExtendVideoRequest, Video
 from aiprod_components.lora.trained import publish
-from deployments.api.proto.aiprod.v1.video_pb2 import CreateVideoRequest, DownloadVideoRequest, EditVideoRequest, ExtendVideoRequest, Video
 from deployments.api.proto.messages import read_body
 from deployments.service.catalogue import describe_plan
 from deployments.service.documents import videos

@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 from starlette.exceptions import HTTPException
 
+from aiprod_client.video_pb2 import CreateVideoRequest
 from aiprod_components.errors import InvalidRequestError
 from deployments.api.http import bodies
 from deployments.api.http.bodies import MAX_INLINE_PARSE_BYTES
-from deployments.api.proto.aiprod.v1.video_pb2 import CreateVideoRequest
 from deployments.api.proto.messages import read_body
 from deployments.service.parsing import body
 from deployments.service.parsing.body import MAX_JSON_TOKENS, MAX_VALUES, Body, check_marks, parse_form, parse_json

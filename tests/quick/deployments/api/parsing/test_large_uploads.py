@@ -7,9 +7,9 @@ import pytest
 
 from aiprod_client import VideoSettings, routes
 from aiprod_client.grpc_client import GrpcClient, ask_for
+from aiprod_client.video_pb2 import UploadMediaRequest
 from aiprod_components.errors import InvalidRequestError, RateLimitedError
 from deployments.api.http import bodies
-from deployments.api.proto.aiprod.v1.video_pb2 import UploadMediaRequest
 from deployments.service.parsing.body import MAX_BYTES
 from deployments.service.upload_budget import UploadBudget
 from tests.support.bodies import footage, video_url

@@ -13,8 +13,8 @@ import ray
 
 from aiprod_client import Client, VideoSettings
 from aiprod_client.grpc_client import GrpcClient, ask_for
-from deployments.api.proto.aiprod.v1.video_pb2 import CreateVideosRequest, Video
-from deployments.api.proto.aiprod.v1.video_pb2_grpc import VideoServiceStub
+from aiprod_client.video_pb2 import CreateVideosRequest, Video
+from aiprod_client.video_pb2_grpc import VideoServiceStub
 from testbed.servers.api import make_api
 from tests.support.graph import ROOT, TIMEOUT, Graph, graph_config, running_graph
 from tests.support.served import working

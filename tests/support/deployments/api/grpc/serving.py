@@ -13,10 +13,10 @@ from grpc_health.v1.health_pb2_grpc import add_HealthServicer_to_server
 from ray.serve._private.grpc_util import _truncate_message
 from ray.serve.grpc_util import RayServegRPCContext
 
+from aiprod_client.video_pb2_grpc import add_VideoServiceServicer_to_server
 from deployments.api.grpc.health import HEALTH_RPCS
 from deployments.api.grpc.serve_methods import RPCS, add_grpc_methods
 from deployments.api.grpc.servicer import GrpcService
-from deployments.api.proto.aiprod.v1.video_pb2_grpc import add_VideoServiceServicer_to_server
 from testbed.servers.api import Api
 
 
