@@ -90,7 +90,7 @@ class VideoSettings:
       sound: Audio that the video goes with: a wav, mp3, aac, flac, ogg, aiff, caf, mp4 or webm file.
       camera: A move of the camera, such as `dolly_in` or `jib_up`. By default the prompt decides.
       loras: The scale of each LoRA, by its name.
-      output_format: `mp4`; `png`, `webp` or `jpeg` for a single frame; `m4a` or `wav` for audio alone.
+      output_format: `mp4`; `png`, `webp` or `jpeg` for a single frame; `m4a` or `wav` for audio alone; `npy` for the exact frames.
       stream: Let a long video be played while it is made.
       more: Any other field of the API, by its name, such as `{"sampler": "heun"}`.
     """

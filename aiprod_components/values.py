@@ -195,6 +195,9 @@ class Loss(str):
 
 
 AUDIO_TYPES = {"m4a": "audio/mp4", "wav": "audio/wav"}  # media type of each audio container
+NPY = "npy"  # the container of raw frames: a NumPy file, without audio
+NPY_TYPE = "application/x-npy"
+MAX_NPY_BYTES = 1_000_000_000  # the decoder, the moderator and the ingress each hold the whole file in memory
 
 
 @dataclass(frozen=True)
@@ -208,7 +211,7 @@ class Finding:
 
 @dataclass(frozen=True)
 class Video:
-    """An encoded result: a video (mp4), an image (PNG, WebP), or audio (m4a, wav), whose width and height are 0.
+    """An encoded result: a video (mp4, npy), an image (PNG, WebP), or audio (m4a, wav), whose width and height are 0.
 
     The digest hashes the raw frames, or the samples of an audio file. `findings` come from the technical check (None:
     it did not run). `quality` is the score of its draft (None: it was not scored). `thumbnails` are the thumbnail and
@@ -222,6 +225,13 @@ class Video:
     findings: tuple[Finding, ...] | None = None
     quality: float | None = None
     thumbnails: tuple[bytes, bytes] | None = field(default=None, repr=False)
+
+
+def check_npy_size(video: VideoShape) -> None:
+    """Raise InvalidRequestError if a video is too large to be delivered as raw frames."""
+    if (raw_bytes := 3 * video.pixels) > MAX_NPY_BYTES:
+        problem = f"output_format npy would take {raw_bytes / 1e9:.2f} GB, and the limit is {MAX_NPY_BYTES / 1e9:g} GB"
+        raise InvalidRequestError(problem, field="output_format", hint="ask for a shorter or smaller video, or for mp4")
 
 
 def exact_rate(frame_rate: float) -> Fraction:

@@ -39,3 +39,4 @@ class CheckFrames(Check):
     """Check frames of a generated video or image. The verdict goes into the receipt, and the result is `file`, unchanged."""
 
     file: Input[Any]  # the result of the step that made the video or image
+    npy_frame_rate: float | None = None  # set if the file is an npy, which does not state its frame rate

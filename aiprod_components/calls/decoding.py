@@ -14,7 +14,7 @@ from aiprod_components.calls.costs import (
 )
 from aiprod_components.calls.preserved import PreservedAudio, PreservedFrames
 from aiprod_components.plan import Call, Input, Work
-from aiprod_components.values import Footage, LatentGrid, Video, VideoShape
+from aiprod_components.values import NPY, Footage, LatentGrid, Video, VideoShape
 
 if TYPE_CHECKING:  # so that planning does not load torch
     from aiprod_components.tensors import AudioLatents, DecodedClip, Latents, Waveform
@@ -93,7 +93,7 @@ class DecodeVideo(Call[Video]):
 
     - `video`: the size of the whole result.
     - `overlap`: the frames at the start of each clip that repeat the previous clip. They are shown once.
-    - `container`: "mp4", or "png", "webp" or "jpeg" for a single frame. With RAW_FRAMES, the result is `Frames`.
+    - `container`: "mp4" or "npy", or "png", "webp" or "jpeg" for a single frame. With RAW_FRAMES, the result is `Frames`.
     - `sound`: audio as long as the video (None: silent). In families without audio stages, the upload whose audio is
       copied.
     - `decoded`: the leading clips that `DecodeClip` has decoded already. They hold `decoded_frames` frames in all.
@@ -121,7 +121,8 @@ class DecodeVideo(Call[Video]):
     def work(self, grid: LatentGrid) -> Work:
         clips = len(self.clips) - len(self.decoded)
         rest = replace(self.video, num_frames=self.video.num_frames - max(self.decoded_frames - self.overlap, 0))
-        output_bytes = 3 * self.video.pixels if self.container == RAW_FRAMES else self.video.pixels // PIXELS_PER_MP4_BYTE
+        is_raw = self.container in (RAW_FRAMES, NPY)
+        output_bytes = 3 * self.video.pixels if is_raw else self.video.pixels // PIXELS_PER_MP4_BYTE
         return Work(clips, grid.tokens_of(rest) // clips, output_bytes)
 
 

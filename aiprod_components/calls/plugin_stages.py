@@ -7,7 +7,7 @@ from aiprod_components.calls.costs import FLOAT32_BYTES, PIXELS_PER_MP4_BYTE
 from aiprod_components.calls.decoding import DecodeVideo
 from aiprod_components.declarations import FRAMES, LATENTS
 from aiprod_components.plan import Call, Input, Work
-from aiprod_components.values import LatentGrid, VideoShape
+from aiprod_components.values import NPY, LatentGrid, VideoShape
 
 
 @dataclass(frozen=True)
@@ -44,5 +44,5 @@ class RunPluginStage(Call[Any]):
         tokens = max(grid.tokens_of(self.given), 1)
         if self.takes == LATENTS:
             return Work(1, tokens, tokens * grid.channels * FLOAT32_BYTES)
-        is_raw = self.takes == FRAMES and self.encoding is None
+        is_raw = self.takes == FRAMES and (self.encoding is None or self.encoding.container == NPY)
         return Work(1, tokens, 3 * self.video.pixels if is_raw else self.video.pixels // PIXELS_PER_MP4_BYTE)

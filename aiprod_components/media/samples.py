@@ -10,6 +10,7 @@ from PIL import Image, ImageSequence
 
 from aiprod_components.media.footage import probe_footage, read_footage
 from aiprod_components.media.images import read_whole_image
+from aiprod_components.media.output.npy import read_npy
 from aiprod_components.media.readers.colours import as_rgb
 from aiprod_components.values import Footage, InputImage
 
@@ -47,6 +48,13 @@ def sample_generated(data: bytes, media_type: str, *, per_second: float) -> Samp
         return
     for at, frame in _subsample(_decode_for_sampling(data, per_second), per_second):
         yield at, _shrink(Image.fromarray(as_rgb(frame).to_ndarray()))
+
+
+def sample_npy(data: bytes, *, frame_rate: float, per_second: float) -> Sampled:
+    """Sample a generated file of raw frames."""
+    timed = ((number / frame_rate, frame) for number, frame in enumerate(read_npy(data)))
+    for at, frame in _subsample(timed, per_second):
+        yield at, _shrink(Image.fromarray(frame))
 
 
 def _decode_for_sampling(data: bytes, per_second: float) -> Iterator[tuple[float, av.VideoFrame]]:

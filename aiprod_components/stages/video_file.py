@@ -20,15 +20,17 @@ from aiprod_components.media.output.encode import STILL_TYPES, encode_chunks, en
 from aiprod_components.media.output.encoders import Encoder
 from aiprod_components.media.output.fragments import encode_fragment, header_bytes
 from aiprod_components.media.output.frame_threads import threads_for
+from aiprod_components.media.output.npy import encode_npy
 from aiprod_components.media.output.technical_check import TechnicalCheck
 from aiprod_components.media.output.thumbnails import Thumbnails
 from aiprod_components.stages.frame_memory import borrow, to_host
 from aiprod_components.stages.preserved_source import with_preserved_audio, with_preserved_frames
 from aiprod_components.tensors import Frames, Latents, Waveform
-from aiprod_components.values import Finding, Footage, Video, VideoShape
+from aiprod_components.values import NPY, NPY_TYPE, Finding, Footage, Video, VideoShape
 from aiprod_components.watermarks import Watermark
 
 Pixels = UInt8[Tensor, "1 t H W 3"]
+MEDIA_TYPES = {"mp4": "video/mp4", NPY: NPY_TYPE, **STILL_TYPES}  # by container
 CHUNK = 16  # the number of frames that are copied from the GPU to RAM at a time, where a decoder does not choose its own
 # A decoder may deliver its frames in chunks of any length. A chunk with more bytes than this is split into pieces.
 PIECE_BYTES = 100_000_000  # about 16 frames of 1080p
@@ -72,7 +74,7 @@ def make_video(chunks: Iterator[Pixels], call: DecodeVideo, *, watermark: Waterm
     quality = min((score for score in scores if score is not None), default=None)
     if quality is not None and quality < call.enough:
         findings += (Finding("low_quality", 0.0, f"no draft scored {call.enough:g}; the best has {quality:.2f}"),)
-    media_type = STILL_TYPES.get(call.container, "video/mp4")
+    media_type = MEDIA_TYPES[call.container]
     return Video(data, call.video, digest.hexdigest(), media_type, findings, quality, thumbnails.files())
 
 
@@ -155,5 +157,7 @@ def _audio_of(call: DecodeVideo, *, seconds: float, start: float = 0.0) -> Wavef
 def _encode(chunks: Iterator[Pixels], call: DecodeVideo, encoder: Encoder, *, sound: Waveform | None) -> bytes:
     if call.container == "mp4":
         return encode_chunks(chunks, frame_rate=call.video.frame_rate, sound=sound, encoder=encoder)
+    if call.container == NPY:
+        return encode_npy(chunk[0].numpy() for chunk in chunks)
     (still,) = chunks
     return encode_still(still[0, 0], format=cast(Literal["png", "webp", "jpeg"], call.container))

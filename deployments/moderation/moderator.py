@@ -11,7 +11,7 @@ from typing import Any, cast
 
 from aiprod_components.calls.checks import MODERATOR, CheckFrames, CheckRequest
 from aiprod_components.errors import ModeratorError
-from aiprod_components.media.samples import sample_generated, sample_upload
+from aiprod_components.media.samples import sample_generated, sample_npy, sample_upload
 from aiprod_components.plan import fill
 from aiprod_components.values import InputImage
 from deployments.config.settings import ApiArgs
@@ -68,7 +68,7 @@ class Moderator(UnhealthyAfterShutdown):
         # `inputs` are the envelopes of earlier steps. Open them, and put their results into the call's arguments.
         call = cast(CheckRequest | CheckFrames, fill(order.call, {name: sealed.open() for name, sealed in inputs.items()}))
         file = call.file if isinstance(call, CheckFrames) else ""
-        items = self._request_items(call) if isinstance(call, CheckRequest) else self._frames(file)
+        items = self._request_items(call) if isinstance(call, CheckRequest) else self._frames(file, call.npy_frame_rate)
         if order.job is None:
             verdict = await self._check(items, JobPriority(), step=None)
         else:
@@ -130,7 +130,7 @@ class Moderator(UnhealthyAfterShutdown):
             for at, image in sample_upload(upload, per_second=self._frames_per_second, seconds=call.seconds):
                 yield "an uploaded image" if isinstance(upload, InputImage) else f"an uploaded video at {at:.1f} s", image
 
-    def _frames(self, file: Any) -> Items:
+    def _frames(self, file: Any, npy_frame_rate: float | None = None) -> Items:
         """Yield frames of the very bytes that clients would get."""
         if isinstance(file, Published):
             data = self._artifacts.get(file_key(file.prefix, "video"))
@@ -138,7 +138,11 @@ class Moderator(UnhealthyAfterShutdown):
         else:
             data = file.data
             media_type = "image/webp" if isinstance(file, InputImage) else "video/mp4"
-        for at, image in sample_generated(data, media_type, per_second=self._frames_per_second):
+        if npy_frame_rate is None:
+            samples = sample_generated(data, media_type, per_second=self._frames_per_second)
+        else:
+            samples = sample_npy(data, frame_rate=npy_frame_rate, per_second=self._frames_per_second)
+        for at, image in samples:
             yield f"the frame at {at:.1f} s", image
 
 

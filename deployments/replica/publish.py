@@ -4,7 +4,7 @@ If the server has a certificate for provenance, the video first gets a signed C2
 """
 
 from aiprod_components.media.output.thumbnails import thumbnail_and_sheet
-from aiprod_components.values import AUDIO_TYPES, Video
+from aiprod_components.values import AUDIO_TYPES, NPY_TYPE, Video
 from deployments.messages.orders import Publish, Published
 from deployments.replica.signature import sign_video
 from deployments.storage.artifacts import ArtifactStore, file_key
@@ -16,7 +16,7 @@ def publish(video: Video, *, store: ArtifactStore, details: Publish) -> Publishe
     The video is written last, so if the video exists, all files exist.
     """
     data = video.data
-    if details.provenance is not None:
+    if details.provenance is not None and video.media_type != NPY_TYPE:  # an npy has no place for a manifest
         data = sign_video(data, video.media_type, details=details, credentials=details.provenance)
     files = {**_images(video), "video": (video.media_type, data)}  # by name: media type and content
     store.put_durably({file_key(details.prefix, name): file for name, file in files.items()})

@@ -3,13 +3,13 @@
 import re
 from urllib.parse import quote
 
-from aiprod_components.values import AUDIO_TYPES
+from aiprod_components.values import AUDIO_TYPES, NPY, NPY_TYPE
 from aiprod_components.words import words_in
 
 MAX_PROMPT_CHARACTERS = 40  # a name has at most this many characters of the prompt
 ID_DIGITS = 6  # a name has this many characters from the end of the video's id
-# The file extension of each audio media type. For any other media type, the extension is the subtype: `mp4` for `video/mp4`.
-EXTENSIONS = {media_type: extension for extension, media_type in AUDIO_TYPES.items()}
+# The file extension of audio and of raw frames. For any other media type, the extension is the subtype: `mp4` for `video/mp4`.
+EXTENSIONS = {media_type: extension for extension, media_type in AUDIO_TYPES.items()} | {NPY_TYPE: NPY}
 
 
 def download_file_name(prompt: str, *, video_id: str, variant: str, media_type: str) -> str:

@@ -24,11 +24,12 @@ SUFFIXES = {
     "image/jpeg": ".jpg",
     "audio/mp4": ".m4a",
     "audio/wav": ".wav",
+    "application/x-npy": ".npy",
 }
 GIF = ".gif"
 STDOUT = "-"
 # The output format to request for each file extension. A GIF is converted from an mp4.
-FORMATS = {GIF: "mp4", ".jpg": "jpeg"} | {f".{name}": name for name in ("mp4", "png", "jpeg", "webp", "m4a", "wav")}
+FORMATS = {GIF: "mp4", ".jpg": "jpeg"} | {f".{name}": name for name in ("mp4", "png", "jpeg", "webp", "m4a", "wav", "npy")}
 IMAGE_FORMATS = ("png", "jpeg", "webp")  # the output formats that are still images
 # Without an output path, the file is named after the prompt. These are the limits of that name, in words and characters.
 MAX_WORDS = 8

@@ -9,6 +9,7 @@ from dataclasses import replace
 from aiprod_components.calls import EncodePrompt, EnhancePrompt
 from aiprod_components.calls.checks import CheckFrames, CheckRequest
 from aiprod_components.pipelines.composed import Composed
+from aiprod_components.pipelines.features.plugin_stages import npy_shape
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.plan import Plan, Ref, Step, parts_of
 from aiprod_components.values import Footage, InputImage
@@ -42,7 +43,9 @@ def with_moderation_checks(plan: Plan, request: VideoRequest, *, of_text: bool, 
         # `has_images` is false if the request makes only audio.
         if of_images and request.has_images and (step.is_aside or step.name == plan.output):
             check_name = f"check_{step.name}" if step.is_aside else VIDEO_CHECK
-            steps.append(Step(check_name, CheckFrames(Ref(step.name)), is_aside=True))
+            raw = npy_shape(step.call)
+            check = CheckFrames(Ref(step.name), npy_frame_rate=None if raw is None else raw.frame_rate)
+            steps.append(Step(check_name, check, is_aside=True))
     if prompts or uploads:
         request_check = Step(REQUEST_CHECK, CheckRequest(prompts, uploads, request.video.seconds), is_aside=True)
         steps = [request_check, *(replace(step, after=(REQUEST_CHECK,)) for step in steps)]

@@ -17,7 +17,7 @@ from aiprod_components.declarations import FRAMES, LATENTS, Stage
 from aiprod_components.errors import InvalidRequestError, PluginError
 from aiprod_components.plan import Call, Plan, Ref, Step, steps_needed
 from aiprod_components.plugins import blaming
-from aiprod_components.values import VideoShape
+from aiprod_components.values import NPY, VideoShape, check_npy_size
 
 MAX_RAW_BYTES = 4_000_000_000  # max size of the raw frames that pass between two stages, through the object store
 MAX_SIDE = 8192  # of a frame that the encoders take
@@ -82,7 +82,15 @@ def with_stage(plan: Plan, use: StageUse) -> Plan:
         added = replace(added, encoding=replace(encoding, video=added.video))
         _check_frames(added, use, container=encoding.container)
         last = replace(last, call=raw)
+    elif npy_shape(call) is not None:
+        raise InvalidRequestError(f"{use.title} works on an mp4 or an image, not on npy", field="output_format", hint="ask for mp4")
     return replace(plan, steps=(*earlier, last, Step(unused(use.stage.name), added)), shape=added.video)
+
+
+def npy_shape(call: Call[Any]) -> VideoShape | None:
+    """Return the shape of a call's result if that is an npy file, else None."""
+    encoding = call.encoding if isinstance(call, RunPluginStage) else call
+    return encoding.video if isinstance(encoding, DecodeVideo) and encoding.container == NPY else None
 
 
 def _shape_of(call: Call[Any]) -> VideoShape:
@@ -107,7 +115,9 @@ def _check_frames(call: RunPluginStage, use: StageUse, *, container: str) -> Non
         problem = f"{use.title} would get {raw_bytes / 1e9:.1f} GB of frames, and the limit is {MAX_RAW_BYTES / 1e9:g} GB"
         raise InvalidRequestError(problem, field="num_frames", hint="ask for a shorter or smaller video")
     video = call.video
-    if container != "mp4" and video.num_frames > 1:
+    if container == NPY:
+        check_npy_size(video)
+    elif container != "mp4" and video.num_frames > 1:
         raise InvalidRequestError(f"{use.title} makes {video.num_frames} frames of one", field="output_format", hint="ask for mp4")
     is_odd = container == "mp4" and (video.width % 2 or video.height % 2)
     if is_odd or max(video.width, video.height) > MAX_SIDE:

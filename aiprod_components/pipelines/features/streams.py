@@ -10,17 +10,18 @@ from typing import Any, cast
 from aiprod_components.calls import DecodeAudio, DecodeTiny, DecodeVideo, Refine
 from aiprod_components.calls.stream import EncodePart, EncodeTinyPart
 from aiprod_components.plan import Plan, Ref, Step
+from aiprod_components.values import NPY
 
 
 def with_stream_parts(plan: Plan) -> Plan:
     """Add one step for each chunk, which encodes the chunk as a part of the stream.
 
-    A video of one chunk gets none, since nothing could be shown before it is finished. Nor does a video that a plugin's
-    stage changes after decoding, or that a plugin's pipeline has another model decode.
+    A video of one chunk gets none, since nothing could be shown before it is finished. Nor do raw frames, since parts are mp4.
+    Nor does a video that a plugin's stage changes after decoding, or that a plugin's pipeline has another model decode.
     """
     calls = {step.name: step.call for step in plan.steps}
     video = calls[plan.output]
-    if not isinstance(video, DecodeVideo) or len(video.clips) == 1 or plan.steps[-1].other is not None:
+    if not isinstance(video, DecodeVideo) or len(video.clips) == 1 or video.container == NPY or plan.steps[-1].other is not None:
         return plan
     # The call that makes the whole video's audio, if a step of the plan makes it.
     whole_audio = calls[video.sound.step] if isinstance(video.sound, Ref) else None

@@ -27,7 +27,7 @@ from aiprod_components.pipelines.request.lora_warnings import warn_of_loras, war
 from aiprod_components.pipelines.request.prompt_warnings import warn_of_syntax, warn_of_truncation
 from aiprod_components.pipelines.request.video_request import MediaByField, VideoRequest, check_text
 from aiprod_components.plan import Input, Plan, PlanBuilder, Ref
-from aiprod_components.values import VideoShape
+from aiprod_components.values import NPY, VideoShape, check_npy_size
 
 if TYPE_CHECKING:  # so that planning does not load torch
     from aiprod_components.tensors import PromptEmbeds
@@ -37,7 +37,7 @@ MAX_DRAFTS = 8  # max value of `best_of`, the number of stage 1 results to choos
 FRAME_RATE_TOLERANCE = 0.02  # relative tolerance for frame rates, so that 23.976 counts as 24
 TEMPORAL_UPSAMPLER = "temporal_upsampler"  # the network that doubles the frame rate
 
-CONTAINERS = ("mp4", "png", "webp", "jpeg")  # the file formats that `output_format` may name
+CONTAINERS = ("mp4", "png", "webp", "jpeg", NPY)  # the file formats that `output_format` may name
 AUDIO_FORMAT_HINT = " (m4a and wav are made by pipeline text_to_audio)"  # ends the error message for any other `output_format`
 
 
@@ -224,7 +224,8 @@ class WithFormat(Sized, frozen=True):
 
     output_format: Annotated[str, OneOf(CONTAINERS, AUDIO_FORMAT_HINT)] = Field(
         default_factory=lambda fields: "png" if fields.get("num_frames") == 1 else "mp4",
-        description="mp4; for a single frame png (the default) or webp, both lossless, or jpeg.",
+        description="mp4; for a single frame png (the default) or webp, both lossless, or jpeg. "
+        "npy has the exact frames as a NumPy array, without audio.",
     )
     mute: bool = Field(default=False, description="Deliver the video without audio.")
 
@@ -235,7 +236,9 @@ class WithFormat(Sized, frozen=True):
 
     def check(self, family: Family) -> None:
         super().check(family)
-        if self.output_format != "mp4" and self.num_frames != 1:
+        if self.output_format == NPY:
+            check_npy_size(self.finished_video)
+        elif self.output_format != "mp4" and self.num_frames != 1:
             message = f"output_format {self.output_format} is for a single frame; ask for mp4, or for one frame"
             raise InvalidRequestError(message, field="output_format")
 

@@ -8,7 +8,7 @@ from fastapi.openapi.utils import get_openapi
 from pydantic import BaseModel, Field, TypeAdapter
 from typing_extensions import TypedDict
 
-from aiprod_components.values import AUDIO_TYPES
+from aiprod_components.values import AUDIO_TYPES, NPY_TYPE
 from deployments.jobs.analytics import Analytics
 from deployments.service.documents.batches import Batch, BatchFields, BatchResults, DeletedFile, File, FileForm
 from deployments.service.documents.catalogue import ModelInfo, ModelList, VideoPlan
@@ -34,7 +34,7 @@ PROBLEM = "application/problem+json"
 SCHEMA_REF_PREFIX = "#/components/schemas/"  # prefix of a reference to a named schema
 TEXT_SCHEMA = {"type": "string", "minLength": 1}  # schema of a non-empty string
 BINARY_SCHEMA = {"type": "string", "format": "binary"}  # schema of a file's bytes
-FILE_TYPES = ("video/mp4", "image/png", "image/webp", "image/jpeg", *AUDIO_TYPES.values())
+FILE_TYPES = ("video/mp4", "image/png", "image/webp", "image/jpeg", *AUDIO_TYPES.values(), NPY_TYPE)
 FILE_CONTENT = dict.fromkeys(FILE_TYPES, BINARY_SCHEMA)  # content of a response that is a file: a schema for each media type
 
 

@@ -14,6 +14,7 @@ from aiprod_components.pipelines.request.derived import extend_request, remix_re
 from aiprod_components.pipelines.request.field_errors import Model, validated
 from aiprod_components.pipelines.request.nearest_sizes import nearest
 from aiprod_components.pipelines.request.video_request import VideoRequest
+from aiprod_components.values import NPY
 from deployments.jobs.records import Job
 from deployments.service.documents.videos import requested_of
 from deployments.service.job_plans import load_job_request, read_counted
@@ -135,6 +136,8 @@ class DerivedRequests:
             )
         if requested["num_frames"] == 1:
             raise InvalidRequestError(f"video {source.id} is a still; send it as input_reference of a new video instead", field="video")
+        if source.record.get("output_format") == NPY:
+            raise InvalidRequestError(f"video {source.id} is an npy file; make it as mp4 with the same seed, and edit that", field="video")
         # Length and rate as they were asked for: at a doubled rate the model might not make as many.
         own = {"size": requested["size"], "num_frames": source.record["num_frames"], "fps": source.record["frame_rate"]}
         inherited = {name: own[name] for name, others in INHERITED.items() if body.fields.keys().isdisjoint(others)}

@@ -24,6 +24,7 @@ from aiprod_components.media.output.options import Encoding
 from aiprod_components.tensors import Frames, Waveform
 from deployments.messages.orders import Publish
 from deployments.replica.provenance import Signer
+from tests.support.whole_server import SHORT, whole_server
 
 DETAILS = Publish("videos/video_1/1", "video_1", "miniature", "ti2vid_two_stages")
 PEM = serialization.Encoding.PEM
@@ -165,6 +166,13 @@ def test_a_changed_file_or_statement_is_invalid(signer, media_type):
         data.replace(said, said[:-1] + b"?") for said in (b"trainedAlgorithmicMedia", b"ti2vid_two_stages", b"miniature", b"video_1")
     ]
     assert not any(is_as_signed(changed, media_type) for changed in (of_media, data + b"more", FILES[media_type], *statements))
+
+
+def test_a_server_that_signs_delivers_raw_frames_without_a_signature(tmp_path):
+    pair = make_test_certificate(tmp_path)
+    with whole_server(tmp_path / "data", provenance={"certificate": str(pair.certificate), "key": str(pair.key)}) as server:
+        mp4, npy = (server.client.download(server.make(SHORT | {"output_format": kind})["id"]).data for kind in ("mp4", "npy"))
+    assert is_as_signed(mp4, "video/mp4") and npy.startswith(b"\x93NUMPY")
 
 
 def test_several_threads_sign_at_once(signer):
