@@ -9,6 +9,8 @@ from typing import Annotated, Any
 import typer
 
 from aiprod.cli.groups import Commands, Entry, LazyCommands, group, write_sections
+from aiprod.name_clash import check_name_clash
+from aiprod_components.errors import ConfigError
 
 HELP = """Make videos from prompts, on this machine or on a server.
 
@@ -61,6 +63,14 @@ class AllCommands(Commands):
     def __init__(self, **options: Any) -> None:
         entries = {name: entry for section in SECTIONS.values() for name, entry in section.items()}
         super().__init__(**options | {"commands": LazyCommands(entries)})
+
+    def main(self, *args: Any, **options: Any) -> Any:
+        try:
+            check_name_clash()
+        except ConfigError as error:  # `exits.py` cannot report this one, since it imports `deployments`
+            typer.echo(f"aiprod: {error.message}", err=True)
+            raise SystemExit(2) from None
+        return super().main(*args, **options)
 
     def list_commands(self, ctx: Any) -> list[str]:
         return list(self.commands)

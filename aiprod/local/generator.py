@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
 
 from aiprod.local.model_names import DEFAULT_FAMILY, check_args, plugins_named_in, resolve_args, split_model
+from aiprod.name_clash import check_name_clash
 from aiprod_client.settings import VideoSettings
 from aiprod_client.video import GeneratedVideo, JobProgress
 from aiprod_components.errors import ConfigError
@@ -48,6 +49,7 @@ class VideoGenerator:
         device: "str | torch.device | None" = None,
         **options: Any,
     ) -> None:
+        check_name_clash()
         from deployments.service.parsing.request_reader import RequestReader
 
         folder = _expand_path(weights)
