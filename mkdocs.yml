@@ -69,6 +69,7 @@ nav:
           - The folder of a trained model: training/model-folder.md
       - Extend it:
           - extending/plugins.md
+          - extending/ray.md
   - Operating:
       - Run a server:
           - operating/operations.md

@@ -75,7 +75,7 @@ applications:
         max_ongoing_requests: 16
         user_config: {threads: auto}
         ray_actor_options: {num_cpus: 0.1}
-      - name: family  # for programs with a Serve handle; its process starts with their first call
+      - name: family  # the root that Serve requires; it does no work, and needs no process
         autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 1, target_ongoing_requests: 64}
 
   - name: api  # a fixed name: stages look for the dispatcher here

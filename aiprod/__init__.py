@@ -18,7 +18,7 @@ from aiprod_components.devices.cores import limit_default_threads
 if TYPE_CHECKING:
     from aiprod.local.generator import VideoGenerator
     from aiprod_client.settings import Keyframe, VideoSettings
-    from aiprod_client.video import GeneratedVideo, JobProgress, StageTime
+    from aiprod_client.video import GeneratedFrames, GeneratedVideo, JobProgress, StageTime
     from aiprod_components.errors import (
         AiprodError,
         CheckpointError,
@@ -35,6 +35,7 @@ __all__ = [
     "CheckpointError",
     "ConfigError",
     "DeviceMemoryError",
+    "GeneratedFrames",
     "GeneratedVideo",
     "InvalidRequestError",
     "JobProgress",

@@ -7,9 +7,13 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from html import escape
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from aiprod_client.files import writing
+
+if TYPE_CHECKING:  # the client does not need NumPy
+    import numpy as np
+    from numpy.typing import NDArray
 
 QUEUED = "queued"
 IN_PROGRESS = "in_progress"
@@ -221,7 +225,7 @@ def time_of(receipt: StageReceipt) -> StageTime:
 
 @dataclass(frozen=True)
 class GeneratedVideo:
-    """A finished video (mp4), still image (PNG, WebP) or audio (m4a, wav).
+    """A finished video (mp4), still image (PNG, WebP), audio (m4a, wav) or file of raw frames (npy).
 
     `data` is the file. `frames_sha256` is the hash of its frames (of audio, its samples), which the same seed and settings reproduce.
     `seconds` is the time from the request to the file; `timings` has the steps alone, without waiting and transfers. `id` is None if this
@@ -251,8 +255,26 @@ class GeneratedVideo:
         return as_html(self.data, self.media_type) + "".join(f"<p>{escape(warning)}</p>" for warning in self.warnings)
 
 
+@dataclass(frozen=True, eq=False)
+class GeneratedFrames:
+    """The exact frames of a finished video, as a Serve handle returns them.
+
+    `pixels` is a read-only array of RGB values, in the shape (frames, height, width, 3). `frames_sha256` is the hash of its bytes.
+    `id` is the job's. `warnings` are sentences: what differs from the request, or was not understood.
+    """
+
+    pixels: "NDArray[np.uint8]" = field(repr=False)
+    fps: float
+    seed: int
+    frames_sha256: str
+    id: str
+    warnings: tuple[str, ...] = ()
+
+
 def as_html(data: bytes, media_type: str) -> str:
     """Return the element that plays or shows a file."""
+    if media_type == "application/x-npy":  # no browser plays it, and it would make the notebook very large
+        return f"<p>raw frames, {len(data):,} bytes</p>"
     url = f"data:{media_type};base64,{base64.b64encode(data).decode()}"
     source = f'src="{escape(url)}"'
     match media_type.partition("/")[0]:

@@ -19,7 +19,6 @@ import os
 from ray import serve
 
 from aiprod_components.errors import ConfigError
-from aiprod_components.stages import stages_of
 from deployments.config.defaults import DEFAULTS, DISPATCHER, FAMILY, INGRESS, MODERATOR, SHARED, default_options
 from deployments.config.settings import ApiArgs, FamilyArgs, SharedArgs
 from deployments.start_retries import call_with_retries
@@ -34,10 +33,9 @@ def family(args: FamilyArgs) -> serve.Application:
     model_family = call_with_retries(args.make)  # `make` builds the Family that the args describe
     args = args.pinned()  # fix each Hugging Face name to a commit, so that all replicas load the same weights
     own_stages = args.own_stages(model_family)
-    shared_stages = [stage for stage in stages_of(model_family) if stage not in own_stages]
     stages = {stage: serve.deployment(name=stage, **default_options(stage))(DeployedStage).bind(args, stage) for stage in own_stages}
     # Serve needs one root deployment in each application. FamilyRoot is that root, and holds the handles of the stages.
-    return serve.deployment(name=FAMILY, **DEFAULTS[FAMILY])(FamilyRoot).bind(args.name, shared_stages, **stages)
+    return serve.deployment(name=FAMILY, **DEFAULTS[FAMILY])(FamilyRoot).bind(args.name, **stages)
 
 
 def shared(args: SharedArgs) -> serve.Application:

@@ -4,49 +4,30 @@ The settings are first encoded as the body of an HTTP request, and the server's 
 So the Python API and the server make the same request from the same settings, and raise the same errors.
 """
 
-import json
 import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from aiprod_client.settings import FILE_LISTS, FILES, VideoSettings
+from aiprod_client.settings import VideoSettings
 from aiprod_client.video import GeneratedVideo, StageTime
-from aiprod_components.errors import InvalidRequestError, shown
+from aiprod_components.errors import InvalidRequestError
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.plan import Plan, Step
-from deployments.service.parsing.body import parse_json
 from deployments.service.parsing.request_reader import PlannedRequest, RequestReader
+from deployments.service.parsing.settings_body import body_of
 
 if TYPE_CHECKING:
     # torch takes seconds to import, and planning needs none.
     from aiprod_components.local import StageTable
     from aiprod_components.stages.base import Progress
 
-WRONG_TYPE_ERRORS = (TypeError, AttributeError)  # what encoding a setting of the wrong type raises
-
 
 def read_request(prompt: str, settings: VideoSettings, *, reader: RequestReader) -> PlannedRequest:
     """Return the request and its plan. Raises InvalidRequestError that names the invalid field."""
-    try:
-        text = json.dumps(settings.body(prompt))
-    except WRONG_TYPE_ERRORS:
-        # Encode each setting alone, to name the wrong one. This is done only after a failure, because it reads the input files again.
-        _check_types(settings)
-        raise
-    planned = reader.read(parse_json(text.encode()))
+    planned = reader.read(body_of(prompt, settings))
     if planned.webhook_url is not None:
         raise InvalidRequestError("webhook_url needs a server, which sends the event; leave it out", field="webhook_url")
     return planned
-
-
-def _check_types(settings: VideoSettings) -> None:
-    """Raise InvalidRequestError for the first setting that cannot be encoded as JSON."""
-    for name, value in vars(settings).items():
-        try:
-            json.dumps(VideoSettings(**{name: value}).body(""))
-        except WRONG_TYPE_ERRORS as error:
-            way_out = "give a file's bytes or its path" if name in (*FILES, *FILE_LISTS) else "see help(VideoSettings)"
-            raise InvalidRequestError(f"{name} has a wrong type, got {shown(value)}; {way_out}", field=name) from error
 
 
 def generate(

@@ -1,4 +1,4 @@
-"""Define the ingress: the Serve deployment that answers HTTP and gRPC requests, including those for health and metrics."""
+"""Define the ingress: the Serve deployment that answers HTTP, gRPC and Serve handles, including requests for health and metrics."""
 
 import asyncio
 from collections.abc import Mapping, Sequence
@@ -11,11 +11,14 @@ from ray.exceptions import RayError
 from ray.serve.exceptions import RayServeException
 from ray.serve.handle import DeploymentHandle
 
+from aiprod_client.settings import VideoSettings
+from aiprod_client.video import GeneratedFrames, GeneratedVideo
 from deployments.api.cluster_drain import ClusterDrain
 from deployments.api.cluster_report import ClusterReport, HeadReport
 from deployments.api.front_calls import FrontCalls
 from deployments.api.grpc.serve_methods import add_grpc_methods
 from deployments.api.grpc.servicer import GrpcService
+from deployments.api.handle_calls import HandleCalls
 from deployments.api.http.app import make_app
 from deployments.api.http.server_routes import ClusterStatus, health_of
 from deployments.api.local_clients import check_exposure
@@ -82,6 +85,7 @@ class Ingress(UnhealthyAfterShutdown):
         check_exposure(needs_keys=needs_keys)  # refuses to serve without API keys behind HAProxy
         # Answers the calls from the front, which is our code in Serve's proxy.
         self._front_calls = FrontCalls(storage, needs_keys=needs_keys)
+        self._handle_calls = HandleCalls(self._service)
         self.grpc_service = GrpcService(self._service, health=self._health, local_only=not needs_keys, public_url=args.public_url)
 
     def __serve_build_asgi_app__(self) -> FastAPI:
@@ -104,6 +108,18 @@ class Ingress(UnhealthyAfterShutdown):
         await super().check_health()
         if self._health_of(self._head.value)["status"] != "ready":
             self._head.refresh()
+
+    async def generate(
+        self, prompt: str, settings: VideoSettings = VideoSettings(), *, api_key: str | None = None, idempotency_key: str | None = None
+    ) -> GeneratedVideo:
+        """Make a video for a user's program that has a Serve handle."""
+        return await self._handle_calls.generate(prompt, settings, api_key=api_key, idempotency_key=idempotency_key)
+
+    async def generate_frames(
+        self, prompt: str, settings: VideoSettings = VideoSettings(), *, api_key: str | None = None, idempotency_key: str | None = None
+    ) -> GeneratedFrames:
+        """Make a video for such a program, and return its exact frames."""
+        return await self._handle_calls.generate_frames(prompt, settings, api_key=api_key, idempotency_key=idempotency_key)
 
     async def look_at_jobs(self, ids: Sequence[str] = ()) -> None:
         """Check these jobs, if clients wait for them: a dispatcher has ended them."""

@@ -124,7 +124,7 @@ DELIVERIES = Metric(
 API_REQUESTS = Metric(
     "aiprod_api_requests_total",
     "counter",
-    "Ended requests by their HTTP status, also over gRPC; 499 if the client left before an answer.",
+    "Ended requests by their HTTP status, also over gRPC and Serve handles; 499 if the client left before an answer.",
     ("protocol", "operation", "status"),
 )
 API_REFUSALS = Metric("aiprod_api_refusals_total", "counter", "Requests that met a limit, by the error's code.", ("reason",))

@@ -59,7 +59,7 @@ applications:
         num_replicas: 1
         user_config: {threads: 4}
         ray_actor_options: {num_cpus: 1, num_gpus: 0.05, accelerator_type: L4}
-      - name: family  # for programs with a Serve handle; its process starts with their first call
+      - name: family  # the root that Serve requires; it does no work, and needs no process
         autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 1, target_ongoing_requests: 64}
 
   - name: api

@@ -42,7 +42,7 @@ NO_DELAYS = dict.fromkeys(DELAYS, 0)
 def cpu_application(args: Mapping[str, Any], stages: Sequence[str], *, threads: int) -> Options:
     """Return a family's application with one replica of each stage, and no GPU. `args` are the family's args."""
     deployments = [{"name": stage, "num_replicas": 1, **_on_cpu(threads)} for stage in stages]
-    root = _root(None)  # the deployment for callers with a Serve handle; None lets it run in any pool
+    root = _root(None)  # the application's root deployment; None lets it run in any pool
     return _application(args["name"], FAMILY_BUILDER, args, [*deployments, root])
 
 
@@ -266,7 +266,7 @@ def _application(name: str, builder: str, args: Mapping[str, Any], deployments: 
 
 
 def _root(pool: str | None) -> Options:
-    """Return the deployment for programs with a Serve handle, which starts with their first call."""
+    """Return the root deployment that Serve needs in each application. It does no work, so it starts without a process."""
     scaling = {"min_replicas": 0, "initial_replicas": 0, "max_replicas": 1, "target_ongoing_requests": 64}
     root: Options = {"name": FAMILY, "autoscaling_config": scaling}
     if pool is not None:

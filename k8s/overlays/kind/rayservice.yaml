@@ -75,7 +75,7 @@ spec:
             autoscaling_config: {min_replicas: 0, max_replicas: 1, target_ongoing_requests: 1, upscale_delay_s: 10, downscale_delay_s: 300}
             user_config: {threads: 1}
             ray_actor_options: {num_cpus: 0.5, label_selector: {aiprod-pool: flow}}
-          - name: family  # for programs with a Serve handle; its process starts with their first call
+          - name: family  # the root that Serve requires; it does no work, and needs no process
             autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 1, target_ongoing_requests: 64}
             ray_actor_options: {num_cpus: 0.1, label_selector: {aiprod-pool: cpu}}
 

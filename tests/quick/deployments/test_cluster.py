@@ -12,7 +12,7 @@ from ray.util.state import list_actors
 
 from aiprod_client import VideoSettings
 from aiprod_client.grpc_client import GrpcClient, ask_for
-from aiprod_components.errors import UnavailableError
+from aiprod_components.errors import InvalidRequestError, UnavailableError
 from aiprod_components.local import LocalStages, best_device
 from aiprod_components.local import run_plan as run_here
 from aiprod_components.pipelines import pipelines_of
@@ -20,7 +20,7 @@ from deployments.head.stages import find_stages
 from deployments.service.parsing.body import parse_json
 from deployments.service.parsing.request_reader import RequestReader
 from tests.support.bodies import body_for
-from tests.support.deployments.small_plans import FAMILY, SMALL, small_plan
+from tests.support.deployments.small_plans import FAMILY, SMALL
 from tests.support.graph import THREADS, TIMEOUT, Graph, serve_client
 from tests.support.parameters import slow_but
 from tests.support.processes import read_commands
@@ -50,9 +50,10 @@ def unused_root(graph):
     return serve_client().get_serve_details()["applications"]["miniature"]["deployments"]["family"]
 
 
-def test_a_familys_root_has_a_process_from_its_first_call_on(unused_root):
+def test_a_familys_root_has_no_process_until_a_call_which_it_refers_to_the_api(unused_root):
     assert (unused_root["status"], unused_root["replicas"]) == ("HEALTHY", [])
-    assert serve.get_app_handle("miniature").run.remote(small_plan()).result().open().shape.num_frames == SMALL["num_frames"]
+    with pytest.raises(InvalidRequestError, match=r'get_app_handle\("api"\)'):
+        serve.get_app_handle("miniature").generate.remote("a red ball").result()
 
 
 @pytest.mark.usefixtures("graph")
@@ -73,13 +74,13 @@ def test_the_same_frames_in_this_process_by_handle_over_http_and_over_grpc(pipel
     body = body_for(pipeline) | ({"size": "32x32"} if pipeline in CORE_PIPELINES else {})
     plan = RequestReader({FAMILY.name: FAMILY}).read(parse_json(json.dumps(body).encode())).plan
     expected = run_here(plan, stages=here)
-    by_handle = serve.get_app_handle("miniature").run.remote(plan).result().open()
-    answer = http.post("/v1/videos/sync", json=body)
+    prompt = body.pop("prompt")
+    by_handle = serve.get_app_handle("api").generate.remote(prompt, VideoSettings(more=body)).result()
+    answer = http.post("/v1/videos/sync", json={"prompt": prompt, **body})
     assert answer.status_code == 200 and answer.headers["content-type"] == expected.media_type
-    assert answer.headers["x-aiprod-frames-sha256"] == by_handle.frames_digest == expected.frames_digest
+    assert answer.headers["x-aiprod-frames-sha256"] == by_handle.frames_sha256 == expected.frames_digest
     assert (answer.headers["x-aiprod-seed"], answer.headers["x-aiprod-pipeline"]) == ("3", pipeline)
     with GrpcClient(f"127.0.0.1:{graph.grpc_port}") as client:
-        prompt = body.pop("prompt")
         events = list(client.generate(ask_for(prompt, VideoSettings(more=body))))
         assert client.get(events[0].video.id).frames_sha256 == expected.frames_digest
 

@@ -3,6 +3,7 @@
 Another process has the raylets and queries Ray; this one uses the API and observes.
 """
 
+import asyncio
 import os
 import tempfile
 import threading
@@ -176,16 +177,18 @@ def _raylets(config: dict[str, Any], pools: Mapping[str, int], forked: dict[str,
 
 
 def _call_family(body: Mapping[str, Any], count: int) -> list[Any]:
-    """Give the family so many plans by its handle, of which no dispatcher knows."""
-    from ray import serve
-
+    """Run so many plans on the family's stages, of which no dispatcher knows. Return their futures."""
     from aiprod.capacity.simulation.graph import plan_of
     from aiprod_components.architectures import make_family
+    from deployments.dispatcher.plan_runner import run_plan
+    from deployments.head.stages import find_stages
     from deployments.service.parsing.request_reader import RequestReader
 
     plan = plan_of(dict(body), reader=RequestReader({"miniature": make_family("miniature")}))
-    family = serve.get_app_handle("miniature")
-    return [family.run.remote(plan) for _ in range(count)]
+    stages = find_stages("miniature", stages={step.stage_id for step in plan.steps})
+    loop = asyncio.new_event_loop()
+    threading.Thread(target=loop.run_forever, daemon=True).start()
+    return [asyncio.run_coroutine_threadsafe(run_plan(plan, handles=stages), loop) for _ in range(count)]
 
 
 def _plain(applications: Mapping[str, Any]) -> dict[str, Any]:

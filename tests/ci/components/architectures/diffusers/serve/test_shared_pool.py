@@ -8,7 +8,8 @@ from safetensors.torch import load_file, save_file
 
 from aiprod.capacity.simulation.graph import plan_of
 from deployments.config.settings import FamilyArgs, SharedArgs
-from deployments.family_root import FamilyRoot
+from deployments.dispatcher.plan_runner import run_plan
+from deployments.messages.orders import Order
 from deployments.replica.replica import SharedReplica, StageReplica
 from deployments.service.parsing.request_reader import RequestReader
 from testbed.servers.serve_stand_in import ServeStandIn
@@ -25,14 +26,13 @@ def cluster():
 
 
 def frames_of(args, cluster):
-    """Return the digest of a video that is asked of the family's root."""
-    stages = {}
-    for stage in {"denoiser", *POOLED}.difference(args.shared_stages or ()):
-        stages[stage] = cluster.deployment(args.name, stage)
+    """Return the digest of a video that the family's stages make."""
+    stages = cluster.find_stages(args.name, stages=["denoiser", *POOLED], hosts={})
+    for stage in set(stages).difference(args.shared_stages or ()):
         stages[stage].start(StageReplica(args, stage, cluster))
-    root = FamilyRoot(args.name, args.shared_stages or (), cluster, **stages)
     plan = plan_of(SMALL, reader=RequestReader({args.name: args.make()}))
-    return asyncio.run(asyncio.wait_for(root.run(plan), 120)).open().frames_digest
+    running = run_plan(plan, handles=stages, order=lambda step: Order(step.name, step.call, family=args.name))
+    return asyncio.run(asyncio.wait_for(running, 120)).open().frames_digest
 
 
 def test_each_model_computes_with_its_own_weights_in_a_shared_pool(folder_of, tmp_path, cluster):
