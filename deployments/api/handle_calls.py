@@ -101,7 +101,7 @@ class HandleCalls:
             del body  # its files are stored
             job = await self._service.ended(created.video["id"], caller=caller)
             if job.status == COMPLETED:
-                return video_object(job, position=None), await self._read_file(job)
+                return video_object(job, queue_position=None), await self._read_file(job)
         raise _error_of(job)
 
     async def _read_file(self, job: Job) -> bytes:

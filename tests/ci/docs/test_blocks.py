@@ -13,8 +13,8 @@ def test_every_block_runs_or_has_a_reason():
 
 
 def test_no_block_hides_in_another_language():
-    # test_configs.py checks yaml and json, and playground/test_behind_nginx.py nginx and html.
-    known = {"sh", "python", "text", "yaml", "json", "nginx", "html"}
+    # test_configs.py checks yaml and json, and playground/test_behind_nginx.py nginx and html, and plugins/test_manual.py toml.
+    known = {"sh", "python", "text", "yaml", "json", "nginx", "html", "toml"}
     assert {block.language for block in BLOCKS} <= known
     command = re.compile(r"^(\$ )?(aiprod|make|python) ", re.MULTILINE)
     assert [str(block) for block in blocks("text") if command.search(block.code)] == []

@@ -1,0 +1,35 @@
+"""The examples of the manual's page on plugins."""
+
+import tomllib
+
+from aiprod import VideoGenerator, VideoSettings
+from aiprod_components.architectures import make_family
+from aiprod_components.media.decode import decode_video
+from aiprod_components.miniature import SHIPPED_WEIGHTS
+from aiprod_components.plugins.entry_points import GROUP
+from deployments.service.parsing.body import Body
+from deployments.service.parsing.request_reader import RequestReader
+from tests.support.docs.pages import ROOT, read_blocks
+
+BLOCKS = read_blocks("plugins", (ROOT / "docs/extending/plugins.md").read_text(encoding="utf-8"))
+
+
+def block_with(text):
+    (found,) = (block.code for block in BLOCKS if text in block.code)
+    return found
+
+
+def test_the_manuals_stage_enlarges_a_video(site):
+    assert tomllib.loads(block_with("[project]"))["project"]["entry-points"] == {GROUP: {"acme": "acme:plugin"}}
+    site.add("acme", block_with("class Enlarger"))
+    with VideoGenerator("miniature", plugins=["acme"], device="cpu") as generator:
+        video = generator.generate("a red ball", VideoSettings(pipeline="distilled", size="64x64", num_frames=5, more={"enlarge": 2}))
+    assert decode_video(video.data).shape == (5, 128, 128, 3)
+
+
+def test_the_manuals_pipeline_is_one_plan_of_two_models(site):
+    site.add("acme", block_with("def wan_then_detail"))
+    stand_in_for_wan = make_family("wan", weights=str(SHIPPED_WEIGHTS))
+    reader = RequestReader({"miniature": make_family("miniature", plugins=["acme"]), "wan": stand_in_for_wan})
+    plan = reader.read(Body({"model": "miniature/wan_then_detail", "prompt": "a red ball"}, is_json=True)).plan
+    assert [step.stage_id for step in plan.steps if step.call.stage == "vae_decoder"] == ["wan.vae_decoder", "vae_decoder"]
