@@ -116,6 +116,7 @@ class Plugin:
       schedulers: By name, functions `code(steps, shift=...)` that return `steps + 1` noise levels, falling from 1 to 0.
       samplers: Its samplers, by name.
       guiders: By name, functions `code(conditional, unconditional, scale=..., sigma=...)` that combine two estimates of the clean latents.
+      diffusers: Its pipeline, scheduler and model classes for diffusers, which a folder's model_index.json may name.
     """
 
     fields: "type[BaseModel] | None" = None
@@ -125,9 +126,16 @@ class Plugin:
     schedulers: Mapping[str, Code] = field(default_factory=dict[str, Code])
     samplers: Mapping[str, Sampler] = field(default_factory=dict[str, Sampler])
     guiders: Mapping[str, Code] = field(default_factory=dict[str, Code])
+    diffusers: Sequence[Code] = ()
+
+    @property
+    def classes(self) -> dict[str, Code]:
+        """Its classes for diffusers, by the names that a model_index.json has for them."""
+        return {code.rpartition(":")[2] if isinstance(code, str) else code.__name__: code for code in self.diffusers}
 
     @property
     def code(self) -> list[Code]:
         """All classes and functions that it declares."""
         parts = (*self.stages, *self.pipelines, *self.samplers.values())
-        return [*(part.code for part in parts if part.code is not None), *self.schedulers.values(), *self.guiders.values()]
+        functions = (*self.schedulers.values(), *self.guiders.values())
+        return [*(part.code for part in parts if part.code is not None), *functions, *self.diffusers]

@@ -32,7 +32,7 @@ def warm_up(family: Family, name: str, stage: Any, *, device: torch.device) -> N
     if that fits in memory.
     """
     compiles = name in SAMPLING_STAGES and getattr(family.options, "compile", False)
-    # A model on a remote server is not warmed up. Its architecture has no `outline` (a form without weights for rehearsals).
+    # A dummy call needs an `outline` (a form without weights), which remote models and those on the generic path lack.
     if (device.type == "cpu" and not compiles) or family.architecture.outline is None:
         return
     if name in family.plugins.stage_names:  # we know no request that a plugin accepts; its class can warm itself up

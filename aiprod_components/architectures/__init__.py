@@ -19,9 +19,18 @@ from typing import Any
 from aiprod_components.architectures.hf.family import check_packages as check_packages
 from aiprod_components.architectures.hf.folder import read_json
 from aiprod_components.architectures.hf.hub_folder import INDEX, check_not_original, fetch_index, title_of
+from aiprod_components.architectures.hf.plugin_classes import names_plugin_class
 from aiprod_components.errors import CheckpointError, ConfigError, UnknownModelError
 from aiprod_components.families.architecture import ACCELERATION_ARGS, COMMON_ARGS, LORA_BUDGET_ARGS, Architecture, Lazy
-from aiprod_components.families.base import ACCELERATIONS, FLOW_STAGE, HELPER_MODEL_STAGES, NO_ACCELERATION, REFINING_STAGES, Family
+from aiprod_components.families.base import (
+    ACCELERATIONS,
+    FLOW_STAGE,
+    HELPER_MODEL_STAGES,
+    NO_ACCELERATION,
+    RANDOM_WEIGHTS,
+    REFINING_STAGES,
+    Family,
+)
 from aiprod_components.families.magnitudes import read_tables
 from aiprod_components.families.model_file import MODEL_FILE
 from aiprod_components.hub.catalogue import CATALOGUE, PublishedModel, or_default, short_name
@@ -35,7 +44,7 @@ from aiprod_components.plugins import Plugins, read_names
 from aiprod_components.stages import stages_of
 
 # The subpackages, in the order in which they are asked: the first architecture that recognizes a model serves it.
-SUBPACKAGES = ("remote", "aiprod", "ltx2", "modular", "diffusers")
+SUBPACKAGES = ("remote", "aiprod", "ltx2", "modular", "diffusers", "generic")
 ARCHITECTURES: dict[str, Architecture[Family]] = {name: import_module(f"{__name__}.{name}").ARCHITECTURE for name in SUBPACKAGES}
 # Maps the name of each built-in family, such as "miniature", to the architecture that serves it.
 FAMILIES = {name: architecture for architecture in ARCHITECTURES.values() for name in architecture.names}
@@ -70,10 +79,11 @@ def make_family(name: str, **args: Any) -> Family:
     options = architecture.options(**{key: value for key, value in set_args.items() if key not in COMMON_ARGS})
     encoding = Encoding(**{key: set_args[key] for key in ENCODING_ARGS if key in set_args})
     weights = set_args.get("weights")
+    plugins = _load_plugins(set_args)
     # While weights are still being copied into the folder, `copy_errors` reports a missing file as a transient error.
     with nullcontext() if weights is None else copy_errors(Path(weights)):
         make = architecture.make.load()  # imports the function at its first use
-        family = make(name, weights, options)
+        family = make(name, weights, options, plugins) if architecture.loads_plugin_classes else make(name, weights, options)
     # `unsupported_fields` has an error message for each request field that the model does not support.
     if "loras" in set_args and (reason := family.unsupported_fields.get("loras")):
         raise ConfigError(f"model {reason}")
@@ -81,7 +91,7 @@ def make_family(name: str, **args: Any) -> Family:
         raise ConfigError(f"reward chooses between drafts, and {name} makes none; leave it out")
     family = _with_helpers(replace(family, watermark=set_args.get("watermark"), encoding=encoding), set_args)
     family = replace(family, **{key: set_args[key] for key in LORA_BUDGET_ARGS if key in set_args})
-    family = _with_plugins(family, set_args)
+    family = _with_plugins(family, plugins)
     family = _with_flow(family, set_args.get("flow_estimator"))
     family = _with_acceleration(family, set_args)
     missing = family.missing_for(REFINING_STAGES)
@@ -90,13 +100,18 @@ def make_family(name: str, **args: Any) -> Family:
     return replace(family, warning="; ".join(filter(None, warnings)) or None)
 
 
-def _with_plugins(family: Family, given: Mapping[str, Any]) -> Family:
+def _load_plugins(given: Mapping[str, Any]) -> Plugins:
     """Load the plugins that the args name. Raises ConfigError."""
-    if not given.get("plugins"):
+    return Plugins.load(read_names(given.get("plugins") or None))
+
+
+def _with_plugins(family: Family, plugins: Plugins) -> Family:
+    """Add plugins to a family. Raises ConfigError."""
+    if not plugins:
         return family
     from aiprod_components.pipelines import request_classes  # a replica without plugins needs no pipelines
 
-    family = replace(family, plugins=Plugins.load(read_names(given["plugins"])))
+    family = replace(family, plugins=plugins)
     request_classes(family)  # refuses a plugin that takes a built-in name
     return family
 
@@ -209,7 +224,7 @@ def family_without_weights(name: str, *, hint: str = "", options: Mapping[str, A
     if describe is None:
         return None
     set_args = {key: value for key, value in (options or {}).items() if value is not None}
-    return _with_acceleration(_with_flow(_with_plugins(describe.load()(hint, set_args), set_args)), set_args)
+    return _with_acceleration(_with_flow(_with_plugins(describe.load()(hint, set_args), _load_plugins(set_args))), set_args)
 
 
 def _architecture_for(name: str, given: Mapping[str, Any]) -> Architecture[Family]:
@@ -221,6 +236,8 @@ def _architecture_for(name: str, given: Mapping[str, Any]) -> Architecture[Famil
     listed = published and published.architecture
     added = [Lazy[Architecture[Family]](path).load()] if (path := os.environ.get(EXTRA_ARCHITECTURE_VARIABLE)) else []
     known = (*added, *ARCHITECTURES.values())
+    if given.get("weights", RANDOM_WEIGHTS) != RANDOM_WEIGHTS and names_plugin_class(given):  # a tuned path would not run that class
+        known = tuple(each for each in known if each.loads_plugin_classes)
     found = next((each for each in known if name in each.names or each.name == listed or each.recognizes(given)), None)
     if found is None:
         near = [each for each in CATALOGUE if each.startswith(name.lower())] or get_close_matches(name, CATALOGUE, n=1, cutoff=0.7)

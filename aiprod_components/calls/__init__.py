@@ -13,6 +13,7 @@ A call is a frozen dataclass that names a stage, holds its inputs, and estimates
 - `flow`: estimate and draw optical flow.
 - `stream`: encode one chunk of a long video for playback.
 - `checks`: moderate inputs and results.
+- `generic`: run a diffusers pipeline that we have not tuned.
 - `remote`: request a video from another server.
 """
 

@@ -135,3 +135,10 @@ class DecodeTiny(DecodeVideo):
     @property
     def left_out(self) -> str:
         return "the VAE's decoder"
+
+
+@dataclass(frozen=True)
+class WriteFrames(DecodeVideo):
+    """Encode a file from frames that a pipeline has decoded itself. The only clip is those `Frames`."""
+
+    token_cost: ClassVar[float] = TINY_DECODER_TOKEN_COST  # no network runs, so the smallest of the decoders' costs

@@ -99,11 +99,13 @@ class Architecture(Generic[F]):
     - `common_args`: those of `COMMON_ARGS` that it takes.
     - `unknown_arg_error`: the message for an argument that it does not take.
     - `make`: builds a family from name, weights folder and options. It reads configs and headers, never weights.
+    - `loads_plugin_classes`: whether its folders may name classes of plugins. `make` then gets the family's `Plugins` too.
     - `stages`: by their names in `graph.py`.
     - `pipelines`: by their names in `graph.py`.
     - `without_weights`: builds, from a hint at the version and options, a family that can be planned but not run (None:
       it has random weights, or none).
-    - `outline`: returns a family on the meta device, for `aiprod fit` (None: it computes nothing here).
+    - `outline`: returns a family on the meta device, for `aiprod fit` (None: it cannot be rehearsed).
+    - `is_placed_by_weights`: whether it computes here without an `outline`, so that the sizes of its weights decide its layout.
     - `training`: what `aiprod train` needs (None: it cannot be trained).
     - `trainable_models`: the short names of published models that it trains, in addition to `names`.
     - `convert`: turns a single checkpoint file into a folder, for `aiprod convert`.
@@ -114,7 +116,7 @@ class Architecture(Generic[F]):
 
     name: str
     options: type[Options]
-    make: Lazy[Callable[[str, str | None, Any], F]]
+    make: Lazy[Callable[..., F]]
     stages: Mapping[str, StageCode]
     pipelines: tuple[str, ...]
     names: tuple[str, ...] = ()
@@ -130,3 +132,10 @@ class Architecture(Generic[F]):
     warnings: Lazy[Callable[[F, Any, Plan], list[str]]] | None = None
     audio_is_optional: bool = False
     preloads: tuple[str, ...] = ()
+    loads_plugin_classes: bool = False
+    is_placed_by_weights: bool = False
+
+    @property
+    def computes_here(self) -> bool:
+        """Whether its models need this cluster's devices, unlike one on another server."""
+        return self.outline is not None or self.is_placed_by_weights

@@ -27,6 +27,7 @@ from aiprod_components.families.fingerprint import files_below, files_of_package
 from aiprod_components.families.limits import Limits as Limits
 from aiprod_components.families.magnitudes import Magnitudes
 from aiprod_components.families.options import FLOAT8_FRACTIONS, Options
+from aiprod_components.families.signature import Signature
 from aiprod_components.files.file_changes import FileSnapshot
 from aiprod_components.hub.repositories import HubName, fetch_model, repository_of
 from aiprod_components.lora.description import COMPONENTS
@@ -147,6 +148,11 @@ class Family(LoraLookup):
     def required_fields(self) -> frozenset[str]:
         """Request fields that this model requires, although they are optional in its pipelines."""
         return frozenset()
+
+    @property
+    def signature(self) -> Signature | None:
+        """The signature of its pipeline, if its request fields come from that (the generic path)."""
+        return None
 
     @property
     def embeds_guidance(self) -> bool:

@@ -18,6 +18,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.graph import BUILT_IN
 from aiprod_components.lora.description import LoraFile
 from aiprod_components.lora.names import MAX_STEPS, expand_pair_name, possible_steps
+from aiprod_components.pipelines.generic import derive_generic
 from aiprod_components.pipelines.request.field_errors import explain as explain
 from aiprod_components.pipelines.request.field_errors import missing_fields, unknown_field_error, validated
 from aiprod_components.pipelines.request.field_types import AudioGuidance, LoraChoice, SkipGuidance
@@ -50,9 +51,11 @@ DEFAULT_OVERRIDDEN_BY: dict[str, set[str]] = {"sigmas": SCHEDULE_FIELDS, "guidan
 
 def request_classes(family: Family | None) -> Mapping[str, type[VideoRequest]]:
     """Return the request class of each pipeline, with what a family's plugins add. The family may lack the weights for some."""
-    if family is None or not family.plugins:
+    if family is None:
         return PIPELINES
-    return derive_classes(tuple(PIPELINES.values()), family.plugins.names)
+    signature = family.signature
+    classes = PIPELINES if signature is None else PIPELINES | {"native": derive_generic(signature, family.limits)}
+    return derive_classes(tuple(classes.values()), family.plugins.names) if family.plugins else classes
 
 
 def pipelines_of(family: Family) -> dict[str, type[VideoRequest]]:

@@ -5,7 +5,7 @@ Schemas, validation and storage all follow these classes, so they need no knowle
 """
 
 import math
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from functools import cache
 from typing import Annotated, Any, ClassVar, Literal, Self, cast
 
@@ -48,6 +48,11 @@ class WithPlugins(VideoRequest, frozen=True):
         """Return the request's values of a plugin's fields, in the plugin's own model. Raises InvalidRequestError."""
         with blaming(f"a validator of plugin {use.name}"):
             return validated(use.fields_model, {name: getattr(self, name) for name in use.fields_model.model_fields})
+
+    @classmethod
+    def fields_without_plugins(cls) -> Collection[str]:
+        """Return the fields of the class that this one is derived from."""
+        return cast(type[VideoRequest], cls.__bases__[-1]).model_fields
 
     def used_plugins(self) -> list[PluginUse]:
         """Return the plugins without which this request would give another video."""

@@ -141,7 +141,7 @@ class Plugins:
         return next((use, stage) for use in self for stage in use.plugin.stages if stage.name == name)
 
     def owner_of(self, kind: str, name: str | None) -> str | None:
-        """Return the plugin that adds the "pipeline", "scheduler", "sampler" or "guider" of this name, or None."""
+        """Return the plugin that adds the "pipeline", "scheduler", "sampler", "guider" or "class" of this name, or None."""
         return next((use.name for use in self if (kind, name) in _parts_of(use)), None)
 
     def qualified(self, kind: str, name: str) -> str:
@@ -159,6 +159,7 @@ def _parts_of(use: PluginUse) -> list[tuple[str, str]]:
         "scheduler": plugin.schedulers,
         "sampler": plugin.samplers,
         "guider": plugin.guiders,
+        "class": plugin.classes,
     }
     return [(kind, name) for kind in names for name in names[kind]]
 

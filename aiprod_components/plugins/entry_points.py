@@ -18,6 +18,7 @@ from aiprod_components.graph import BUILT_IN
 
 GROUP = "aiprod.plugins"
 VALID_NAME = re.compile(r"[a-z][a-z0-9_]{0,39}")  # of a stage or a pipeline
+CLASS_PATH = re.compile(r"[\w.]+:\w+")
 OTHER_DEPLOYMENTS = ("family", "ingress", "dispatcher", "moderator", "stages")  # deployments that are no stages
 
 
@@ -89,6 +90,11 @@ def _problems(plugin: Plugin) -> Iterator[str]:
     for name, sampler in plugin.samplers.items():
         if not isinstance(sampler, Sampler):
             yield f"sampler {name} is a {type(sampler).__name__}; write Sampler(code, evaluations=...)"
+    for code in plugin.diffusers:
+        if not isinstance(code, type) and not (isinstance(code, str) and CLASS_PATH.fullmatch(code)):
+            yield f'diffusers lists {code!r}; list classes, or their paths as "package.module:Class"'
+    if len(plugin.classes) < len(plugin.diffusers):
+        yield "diffusers lists two classes of one name; rename one, since a folder names only the class"
     for name, field in ({} if plugin.fields is None else plugin.fields.model_fields).items():
         if field.is_required():
             yield f"field {name} has no default; give it one, since requests need not know the plugin"

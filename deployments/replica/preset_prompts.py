@@ -3,6 +3,7 @@
 Preset prompts are those that the server's operator lists in the config.
 """
 
+import logging
 from collections.abc import Sequence
 from typing import Any
 
@@ -10,6 +11,8 @@ from aiprod_components.calls import EncodePrompt
 from aiprod_components.local import NoProgress
 from aiprod_components.plan import Call
 from deployments.replica.weight_swap import SwappableStage
+
+log = logging.getLogger(__name__)
 
 
 class PresetPrompts:
@@ -30,6 +33,9 @@ class PresetPrompts:
         """
         stage = self._stage
         family = self._stage.family
+        if family.signature is not None and prompts:
+            log.warning("prompts of %s are not encoded ahead: on the generic path, their embeds depend on the whole request", family.name)
+            return []
         is_guided = family.sampling.guidance.scale != 1 and "negative_prompt" not in family.unsupported_fields
         negatives = (None, family.sampling.negative_prompt) if is_guided else (None,)
         calls = [EncodePrompt(prompt, negative) for prompt in prompts for negative in negatives]

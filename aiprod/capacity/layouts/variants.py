@@ -106,12 +106,14 @@ def estimate_work(
 ) -> ModelWork:
     """Return a model's work without a rehearsal: its weights, and a second for each stage."""
     family = make_family_for_layout(args)
+    # `weight_bytes` counts two bytes for a weight. Other models in float32 wait for their rehearsal.
+    widening = 2 if family.architecture.is_placed_by_weights and family.options.dtype_name == "float32" else 1
     stages: dict[str, StageWork] = {}
     for stage in stages_of(family):
         if stage not in family.missing_weights:
             working = UNKNOWN_WORKING_FRACTION * gpu.memory_gb * 1e9 if stage in SAMPLING_STAGES else 0.0
             way = RunMode(working=working, seconds={each.timing_key: 1.0 for each in (*GPUS, gpu)})
-            weights = (sizes or {}).get(stage) or weight_bytes(family, stage)
+            weights = (sizes or {}).get(stage) or widening * weight_bytes(family, stage)
             stages[stage] = StageWork(weights, (way,))
     return ModelWork(args, family, stages)
 

@@ -49,7 +49,9 @@ class NamedModel:
     def fetch(self) -> None:
         """Check the request, and then fetch the weights. Raises AiprodError."""
         family = self.family()
-        if family.architecture.outline is None:  # only a remote model has no `outline` (its networks on the meta device)
+        if not family.architecture.computes_here:
             raise InvalidRequestError(f"{family.name} is on another server, and uses no GPU here; name a model with weights", field="model")
+        if family.architecture.is_placed_by_weights:
+            raise InvalidRequestError(f"{family.name} takes the generic path, which has no checks; name a tuned model", field="model")
         self.plan(family)
         family.pull()

@@ -124,7 +124,7 @@ def make_cpu_config(*models: Mapping[str, Any], cpus: int = CORES) -> GeneratedC
     stages = {family.name: stages_of(family) for family in families}
     applications = [cpu_application(args, stages[args["name"]], threads=cpus) for args in models]
     config = with_models(_shipped(), applications, models, slots=CPU_SLOTS)
-    computes_here = any(family.architecture.outline for family in families)
+    computes_here = any(family.architecture.computes_here for family in families)
     reason = "no GPU found" if computes_here else "the model is on another server"
     return GeneratedConfig(config, f"{reason}, every stage runs on the CPU")
 

@@ -303,7 +303,7 @@ def unused_gpu_warnings(config: "ServeConfig", families: "Sequence[Family]") -> 
     placed = {(each.family, each.stage) for each in find_placed_stages(config, families)}
     for family in families:
         heavy = [stage for stage in stages_of(family) if needs_gpu(family, stage) and stage not in family.missing_weights]
-        if family.architecture.outline is not None and (left := [stage for stage in heavy if (family.name, stage) not in placed]):
+        if family.architecture.computes_here and (left := [stage for stage in heavy if (family.name, stage) not in placed]):
             which = "every stage" if left == heavy else ", ".join(left)
             weights = [] if family.name == "miniature" else ["--weights", "FOLDER"]
             command = shlex.join(["aiprod", "serve", "--model", family.name, *weights, *plugin_options(family)])

@@ -57,8 +57,7 @@ def planned_config(
         from aiprod.capacity.layouts.workload import plan_requests
 
         plan_requests(typical_requests(models, request), families)  # validates the request before the rehearsal's process starts
-    # `outline` builds a model's networks without weights. Only an architecture that calls another server has no `outline`.
-    remote = [family.name for family in families if family.architecture.outline is None]
+    remote = [family.name for family in families if not family.architecture.computes_here]
     is_remote = len(remote) == len(families)
     gpus = [] if is_remote else generated_config.find_gpus()
     if not gpus and goal is not None:
@@ -85,6 +84,15 @@ def planned_config(
     uses_float32 = any(args.get("precision") == "float32" for args in models)  # the estimate counts two bytes for a weight
     waits_for_rehearsal = pools or bool(request) or goal is not None or uses_float32 or needs_rehearsal(estimate, used_gpus)
     make = partial(generated_config.make_config, gpus=gpus, ram=ram_for_weights(), pools=pools, goal=goal)
+    if unrehearsed := next((family.name for family in families if family.architecture.is_placed_by_weights), None):
+        if request or goal is not None:
+            option = "--request" if request else "--slo"
+            raise ServerError(f"{option} needs a rehearsal, and {unrehearsed} takes the generic path, which has none; leave it out")
+        generated = make(estimate)
+        generated.with_api_args(api_args).write(path)
+        say(f"{generated.summary}; planned by the sizes of the weights")
+        yield
+        return
     question = {"families": models, "gpus": [asdict(gpu) for gpu in used_gpus], "request": request, "with_ranks": goal is not None}
     ended = threading.Event()
     with start_rehearsal(COSTS, question, is_urgent=waits_for_rehearsal) as findings:

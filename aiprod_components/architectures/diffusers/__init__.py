@@ -1,4 +1,4 @@
-"""Declare the `diffusers` architecture, which serves Wan and the other models whose folder has diffusers' `model_index.json`.
+"""Declare the `diffusers` architecture, which serves Wan and the other standard pipelines of diffusers that we have tuned.
 
 Each stage calls diffusers' own pipeline, but runs only the part that belongs to that stage, such as encoding the prompt.
 Start at `pipeline.py`, which explains how. `kinds.py` has a row for each supported model.
@@ -7,10 +7,28 @@ Start at `pipeline.py`, which explains how. `kinds.py` has a row for each suppor
 from functools import partial
 from typing import Any
 
+from aiprod_components.architectures.diffusers.kinds import KINDS, find_kind
 from aiprod_components.architectures.diffusers.options import DiffusersOptions
+from aiprod_components.architectures.hf.folder import read_json
+from aiprod_components.architectures.hf.hub_folder import INDEX, open_folder, pipeline_class
+from aiprod_components.errors import CheckpointError
 from aiprod_components.families.architecture import Architecture, Lazy, StageCode
 from aiprod_components.families.base import RANDOM_WEIGHTS, Family
 from aiprod_components.stages import OPTICAL_FLOW, PROMPT_ENHANCER
+
+
+def _is_untuned(weights: str) -> bool:
+    """Return whether a model's index names a pipeline for which `kinds.py` has no row."""
+    if not (name := pipeline_class(weights)).isidentifier():
+        return False
+    rows = [kind for kind in KINDS if (kind.class_name or kind.pipeline.name) == name]
+    if not rows or not all(kind.config_values for kind in rows):  # the class decides
+        return not rows
+    try:
+        folder, _ = open_folder(weights)
+        return find_kind(folder, read_json(folder / INDEX)) is None
+    except (CheckpointError, OSError):
+        return False
 
 
 def _half_of_vae(half: str, family: Any) -> str | None:
@@ -35,8 +53,8 @@ def _attention_of(family: Any) -> str | None:
 # network only if their labels are equal.
 ARCHITECTURE = Architecture[Family](
     name="diffusers",
-    # Accept every model with real weights. The other architectures are asked first, so this one gets only the rest.
-    recognizes=lambda args: args.get("weights", RANDOM_WEIGHTS) != RANDOM_WEIGHTS,
+    # A folder without a readable index is accepted too, so that `make` says what is wrong with it.
+    recognizes=lambda args: args.get("weights", RANDOM_WEIGHTS) != RANDOM_WEIGHTS and not _is_untuned(args["weights"]),
     options=DiffusersOptions,
     make=Lazy(f"{__name__}.family:make"),
     stages={

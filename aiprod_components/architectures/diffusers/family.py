@@ -15,7 +15,6 @@ from aiprod_components.architectures.diffusers import ARCHITECTURE
 from aiprod_components.architectures.diffusers.builds import TRANSFORMER_LAYOUTS, TransformerLayout
 from aiprod_components.architectures.diffusers.kinds import (
     EDITING,
-    KINDS,
     MAX_480P_PIXELS,
     PARTIAL_GUIDANCE,
     RARE_FIELDS,
@@ -39,10 +38,10 @@ from aiprod_components.architectures.hf.folder import (
     licence_of,
     open_weights,
     read_json,
+    refuse_code,
     shapes_of,
 )
 from aiprod_components.architectures.hf.hub_folder import INDEX, open_folder, title_of
-from aiprod_components.architectures.hf.unserved import unserved_error
 from aiprod_components.calls import Denoise, Guidance, Sample, SampleRest, Schedule
 from aiprod_components.calls.partial_guidance import PASSES, PartialGuidance
 from aiprod_components.errors import CheckpointError, ConfigError, checkpoint_errors, repair_hint
@@ -385,17 +384,15 @@ def _read_index(folder: Path) -> Config:
 
 
 def _kind_of(index: Config, folder: Path) -> ModelKind:
-    """Return the row of a folder's model. Raises CheckpointError for one that is not served."""
+    """Return the row of a folder's model. Raises CheckpointError for an index that names no class."""
     if (kind := find_kind(folder, index)) is not None:
         return kind
     name = index.get("_class_name")
     if not isinstance(name, str):
         raise CheckpointError(f"{folder / INDEX} names code of its own ({name}), which is never run; name a folder of a known pipeline")
-    if forms := [kind.config_values for kind in KINDS if (kind.class_name or kind.pipeline.name) == name]:
-        served = " or ".join(", ".join(f"{key}: {value}" for key, value in form.items()) for form in forms)
-        raise CheckpointError(f"{folder / INDEX} is of a {name}, of which only those with {served} are served; fetch one of them")
-    known = dict.fromkeys(kind.class_name or kind.pipeline.name for kind in KINDS)
-    raise unserved_error(folder / INDEX, index, served=known)
+    raise CheckpointError(
+        f"{folder / INDEX} has {name[:80]!r} as its pipeline, which does not fit this model", hint=repair_hint(folder / INDEX)
+    )
 
 
 def _parts_of(index: Config, folder: Path) -> dict[str, Part]:
@@ -407,7 +404,7 @@ def _parts_of(index: Config, folder: Path) -> dict[str, Part]:
         if len(named) != 2 or named[0] not in LIBRARIES or not isinstance(named[1], str):
             raise CheckpointError(
                 f"{folder / INDEX} has {name} from {str(named)[:80]}, and code is only taken from {' and '.join(LIBRARIES)}; "
-                "fetch the model's folder in the layout of diffusers"
+                "fetch the model's folder in the layout of diffusers, or list the class in a plugin (docs/extending/plugins.md)"
             )
         parts[name] = (named[0], named[1])
     return parts
@@ -425,7 +422,7 @@ def _check_parts(family: DiffusersFamily) -> None:
         try:
             if not (folder / name).is_dir():
                 raise CheckpointError(f"{folder} has no folder {name}, which {INDEX} names; fetch it as well")
-            _refuse_code(config := config_of(folder / name))
+            refuse_code(config := config_of(folder / name))
             if config.name == NETWORK_CONFIG_FILE and not family.is_deferred(name):
                 check_weights(folder / name)
         except CheckpointError as error:
@@ -433,11 +430,6 @@ def _check_parts(family: DiffusersFamily) -> None:
     if errors:
         way_out = "of a gated model you get all files after accepting its terms on its page, and `hf auth login`"
         raise CheckpointError(f"{'; '.join(errors)} ({way_out})")
-
-
-def _refuse_code(file: Path) -> None:
-    if code := read_json(file).get("auto_map"):
-        raise CheckpointError(f"{file} names code of its own (auto_map: {str(code)[:80]}), which is never run; fetch the official folder")
 
 
 def _with_configs(family: DiffusersFamily) -> DiffusersFamily:

@@ -444,7 +444,7 @@ KINDS = (
 
 
 def find_kind(folder: Path, index: Config) -> ModelKind | None:
-    """Return the row that describes a folder with this model_index.json (None: it is not served)."""
+    """Return the row that describes a folder with this model_index.json (None: it takes the generic path)."""
     return next((kind for kind in KINDS if kind.fits(folder, index)), None)
 
 

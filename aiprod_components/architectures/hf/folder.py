@@ -86,6 +86,12 @@ def read_json(file: Path) -> Config:
     return read
 
 
+def refuse_code(file: Path) -> None:
+    """Raise CheckpointError for a config that names code in the model's folder."""
+    if code := read_json(file).get("auto_map"):
+        raise CheckpointError(f"{file} names code of its own (auto_map: {str(code)[:80]}), which is never run; fetch the official folder")
+
+
 def open_weights(file: Path) -> TensorFile:
     """Open a safetensors file. Raises CheckpointError when it is cut off."""
     return TensorFile(file, fault="is damaged or cut off")

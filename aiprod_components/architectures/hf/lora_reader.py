@@ -98,7 +98,9 @@ class LibraryLoraReader:
         return LayerNames(self.known, {own: own for own in self.original.layers(self.known)})
 
     def _convert_with_diffusers(self, file: Path, tensors: "Mapping[str, Tensor]") -> "tuple[Layout, Mapping[str, Tensor]]":
-        convert: Any = getattr(import_module("diffusers.loaders.lora_pipeline"), str(self.loader)).lora_state_dict
+        if self.loader is None:
+            raise CheckpointError(f"{file} does not name this model's layers as diffusers does; name a LoRA that was trained on it")
+        convert: Any = getattr(import_module("diffusers.loaders.lora_pipeline"), self.loader).lora_state_dict
         try:
             converted: dict[str, Any] = convert(dict(tensors))
         except Exception as error:  # it raises anything for names that it does not expect

@@ -1,6 +1,6 @@
 """Load networks, tokenizers and single tensors from a diffusers folder.
 
-The network classes come from the libraries diffusers and transformers. Code and pickles in a model's folder are never
+The network classes come from the libraries diffusers and transformers, or from a plugin. Code and pickles in a model's folder are never
 executed, whatever the folder's configs ask for.
 """
 
@@ -16,11 +16,12 @@ import torch
 from torch import Tensor, nn
 
 from aiprod_components.architectures.hf.folder import open_weights, weight_files, weight_variant
+from aiprod_components.architectures.hf.plugin_classes import PLUGIN_LIBRARY
+from aiprod_components.declarations import load_code
 from aiprod_components.errors import CheckpointError
 from aiprod_components.models.text.tokenizer_files import read_tokenizer
+from aiprod_components.plugins.entry_points import load_plugin
 
-# Always use PyTorch's own attention. Otherwise a config could name an implementation that transformers would download and run.
-ATTENTION_IMPLEMENTATION = "sdpa"
 # Matches the weights of the gate layers that Video Sparse Attention adds. Dense attention does not use these layers,
 # so problems with their weights are ignored.
 UNUSED_GATE_LAYERS = re.compile(r"\.to_gate_compress\.")
@@ -36,10 +37,20 @@ LOAD_ERRORS = {
 def network_class(library: str, name: str) -> Any:
     """Import a class by the library and class name that `model_index.json` gives.
 
-    A `library` other than diffusers and transformers is a module of `diffusers.pipelines`, such as "ltx2".
+    A `library` other than diffusers and transformers is a module of `diffusers.pipelines`, such as "ltx2", or a plugin.
     """
+    if library.startswith(PLUGIN_LIBRARY):
+        return load_code(load_plugin(library.removeprefix(PLUGIN_LIBRARY)).classes[name])
     module = library if library in ("diffusers", "transformers") else f"diffusers.pipelines.{library}"
     return getattr(import_module(module), name)
+
+
+def attention_of(kind: Any) -> str:
+    """Return the attention that transformers chooses by default for a class.
+
+    It is always named, since a config could otherwise name an implementation that transformers would download and run.
+    """
+    return "sdpa" if kind._supports_sdpa else "eager"  # the declaration has no public name
 
 
 def load_network(
@@ -59,11 +70,11 @@ def load_network(
     (folder with the network's config, tensors read from the file).
     """
     library, name = kind
-    options: dict[str, Any] = (
-        {"attn_implementation": ATTENTION_IMPLEMENTATION, "trust_remote_code": False} if library == "transformers" else {}
-    )
     with load_errors(path):
         model_class = network_class(library, name)
+        options: dict[str, Any] = {}
+        if library == "transformers":
+            options |= {"attn_implementation": attention_of(model_class), "trust_remote_code": False}
         if given is None:
             for file in weight_files(path):
                 open_weights(file).check_gaps()

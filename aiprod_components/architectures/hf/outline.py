@@ -12,7 +12,7 @@ from typing import Any
 import torch
 from torch import nn
 
-from aiprod_components.architectures.hf.networks import ATTENTION_IMPLEMENTATION, network_class
+from aiprod_components.architectures.hf.networks import attention_of, network_class
 from aiprod_components.architectures.hf.placement import is_encoder
 
 Sizes = Mapping[str, Any]  # a network's constructor arguments
@@ -37,7 +37,7 @@ def build_network(library: str, kind: str, *, folder: Path | None = None, sizes:
     try:
         if library == "transformers":
             config_class = cls.config_class
-            attention = {"attn_implementation": ATTENTION_IMPLEMENTATION}
+            attention = {"attn_implementation": attention_of(cls)}
             if folder is None:
                 built = cls(config_class(**sizes, **attention))
             else:

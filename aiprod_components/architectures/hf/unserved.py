@@ -1,4 +1,4 @@
-"""Build the errors for diffusers pipelines that AIPROD does not support. Each names the pipeline, and says how to add it.
+"""Build the errors for diffusers' modular pipelines that AIPROD does not support. Each names the pipeline, and says how to add it.
 
 An "index" is the JSON file in a model's folder that names its pipeline class: model_index.json, or MODULAR_INDEX.
 """
@@ -15,18 +15,6 @@ BLOCKS_CLASS_KEY = "_blocks_class_name"  # an index key that only modular pipeli
 OTHER_SERVER_HINT = "run it on another server behind AIPROD (docs/models/other-engines.md)"
 GUIDE_LINK = "(docs/internals/extending.md)"
 MAX_QUOTED = 80  # characters of a class name that an error quotes
-
-
-def unserved_error(file: Path, index: Config, *, served: Iterable[str]) -> CheckpointError:
-    """Return the error for an index whose pipeline is not in the table of supported ones (`diffusers/kinds.py`).
-
-    `served` names the supported pipelines.
-    """
-    name = str(index.get("_class_name"))
-    return CheckpointError(
-        f"{file} is of a {name[:MAX_QUOTED]}, which is not served; {OTHER_SERVER_HINT}, "
-        f"or add its rows to kinds.py and builds.py {GUIDE_LINK}; the served pipelines are: {', '.join(served)}"
-    )
 
 
 def is_modular_index(file: Path, index: Config) -> bool:
@@ -46,6 +34,6 @@ def modular_error(source: Path | str, index: Config, *, served: Iterable[str]) -
     """Return the error for a modular pipeline that has no row in `modular/kinds.py`."""
     return CheckpointError(
         f"{source} is of a {modular_class_name(index)}, which is not served; "
-        "name the model's standard folder if `aiprod models` lists one, "
+        "name the model's standard folder if it has one, "
         f"{OTHER_SERVER_HINT}, or add its row to modular/kinds.py {GUIDE_LINK}; the served modular pipelines are: {', '.join(served)}"
     )

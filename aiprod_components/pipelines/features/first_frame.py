@@ -8,7 +8,7 @@ from collections.abc import Mapping
 
 from aiprod_components.errors import InvalidRequestError, LoraChangingError
 from aiprod_components.families.base import NO_ACCELERATION, Family, listing_loras_once
-from aiprod_components.pipelines import PIPELINES, default_pipeline, parse_request
+from aiprod_components.pipelines import default_pipeline, parse_request, request_classes
 from aiprod_components.pipelines.features.camera import cameras_of
 from aiprod_components.pipelines.features.drafts import FIRST_FRAME_STEP
 from aiprod_components.pipelines.request.field_types import FirstFrame
@@ -57,7 +57,7 @@ def can_generate_images(family: Family) -> bool:
     """Return whether a model can do text-to-image."""
     has_single_frames = family.grid.frames_in(1) == 1  # one latent frame decodes to exactly one image
     # The model must also need no input but a prompt. `WithFormat` marks the pipelines that can write an image file.
-    return has_single_frames and not family.required_fields and issubclass(PIPELINES[default_pipeline(family)], WithFormat)
+    return has_single_frames and not family.required_fields and issubclass(request_classes(family)[default_pipeline(family)], WithFormat)
 
 
 def _image_request(request: FromImage, family: Family) -> VideoRequest:

@@ -11,7 +11,7 @@ from typing import Any, cast
 from pydantic import BaseModel
 
 from aiprod_components.calls import DecodeVideo
-from aiprod_components.calls.decoding import RAW_FRAMES
+from aiprod_components.calls.decoding import RAW_FRAMES, WriteFrames
 from aiprod_components.calls.plugin_stages import RunPluginStage
 from aiprod_components.declarations import FRAMES, LATENTS, Stage
 from aiprod_components.errors import InvalidRequestError, PluginError
@@ -67,7 +67,7 @@ def with_stage(plan: Plan, use: StageUse) -> Plan:
 
     call = last.call
     if use.stage.takes == LATENTS:
-        if not isinstance(call, DecodeVideo) or last.other is not None:
+        if not isinstance(call, DecodeVideo) or isinstance(call, WriteFrames) or last.other is not None:
             raise _unsuited(use, plan)
         calls = {step.name: step.call for step in earlier}
         clips = cast("tuple[Ref[Any], ...]", call.clips)

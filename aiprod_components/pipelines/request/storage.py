@@ -9,8 +9,7 @@ from pydantic import BaseModel, TypeAdapter
 
 from aiprod_components.errors import PluginMissingError, UnknownModelError, shown
 from aiprod_components.families.base import NO_ACCELERATION, Family
-from aiprod_components.pipelines import PIPELINES, request_classes, with_defaults
-from aiprod_components.pipelines.composed import Composed
+from aiprod_components.pipelines import request_classes, with_defaults
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.pipelines.with_plugins import CHOICES, WithPlugins
 from aiprod_components.values import Footage, InputAudio, InputImage
@@ -57,7 +56,7 @@ def dump_request(request: VideoRequest) -> tuple[dict[str, Any], dict[str, bytes
 
 def _with_plugins_apart(record: dict[str, Any], request: WithPlugins) -> dict[str, Any]:
     """Move the plugins' fields under the key PLUGINS. A request that uses no plugin is stored as if the model had none."""
-    built_in = PIPELINES.get(request.pipeline, Composed).model_fields
+    built_in = request.fields_without_plugins()
     own = {name: value for name, value in record.items() if name in built_in or (name in CHOICES and value is not None)}
     used = {use.name: request.fields_of(use).model_dump_json() for use in request.used_plugins()}
     return own | ({PLUGINS: used} if used else {})

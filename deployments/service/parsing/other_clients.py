@@ -401,7 +401,7 @@ def list_references(family: Family, body: Body) -> Body:
 def translate_for(family: Family, body: Body, *, known: Container[str]) -> Body:
     """Apply the remaining rules, for a pipeline with the `known` fields."""
     for name, rule in FIELDS.items():
-        if name in body.fields and isinstance(rule, ByModel):
+        if name in body.fields and name not in known and isinstance(rule, ByModel):
             body = rule.apply(name, body.fields[name], _without(body, name), family)
     guidance = parse_text(body.fields.get("guidance_scale"), field="guidance_scale")
     for name, values in {**TURNED_OFF, "guidance_scale_2": (guidance,)}.items():

@@ -45,6 +45,7 @@ from aiprod_components.pipelines import (
 from aiprod_components.pipelines.features.first_frame import can_generate_images, plan_video
 from aiprod_components.pipelines.features.step_skipping import warn_of_acceleration
 from aiprod_components.pipelines.features.streams import with_stream_parts
+from aiprod_components.pipelines.generic import field_of
 from aiprod_components.pipelines.native import Native
 from aiprod_components.pipelines.request.field_errors import explain
 from aiprod_components.pipelines.request.guided_request import GuidedRequest
@@ -80,7 +81,7 @@ from deployments.service.parsing.media_fit import (
 )
 from deployments.service.parsing.model_names import ModelNames
 from deployments.service.parsing.other_clients import FIELDS as OTHER_FIELDS
-from deployments.service.parsing.other_clients import TURNED_OFF, errors_as_sent, list_references, translate, translate_for
+from deployments.service.parsing.other_clients import TURNED_OFF, ByModel, errors_as_sent, list_references, translate, translate_for
 from deployments.service.parsing.shapes import Change, Shape, split_shape
 from deployments.service.parsing.uploads import MEDIA, MEDIA_NAMES, Uploads, unwrap_media
 
@@ -218,21 +219,32 @@ def client_names(renamed: Mapping[str, str] = RENAMED) -> Iterator[None]:
         raise type(error)(problem, field=name, hint=error.hint, subcode=error.subcode) from error
 
 
+# The names that mean something in every body, for this API or for the clients of other servers.
+API_FIELDS = {
+    *VideoFields.model_fields,
+    *MEDIA_NAMES,
+    *RENAMED.values(),
+    *PART_OF.values(),
+    "aspect_ratio",
+    "resolution",
+    *OTHER_FIELDS,
+    *TURNED_OFF,
+}
+
+
 def check_plugin_fields(plugins: Plugins) -> None:
     """Raise ConfigError for a plugin's field whose name means something else in a request's body."""
-    taken = {
-        *VideoFields.model_fields,
-        *MEDIA_NAMES,
-        *RENAMED.values(),
-        *PART_OF.values(),
-        "aspect_ratio",
-        "resolution",
-        *OTHER_FIELDS,
-        *TURNED_OFF,
-    }
     for use in plugins:
-        if clash := next((name for name in use.fields_model.model_fields if name in taken), None):
+        if clash := next((name for name in use.fields_model.model_fields if name in API_FIELDS), None):
             raise ConfigError(f"plugin {use.name}: the API has a field {clash} already", hint=f"call it {use.name}_{clash}, for example")
+
+
+def check_signature_fields(family: Family) -> None:
+    """Raise ConfigError for a parameter of an untuned pipeline whose name means something else in a request's body."""
+    # A model's own field goes before the rules for other servers' fields that depend on the model.
+    taken = API_FIELDS - {*TURNED_OFF, *(name for name, rule in OTHER_FIELDS.items() if isinstance(rule, ByModel))}
+    if (signature := family.signature) and (clash := next((name for name in map(field_of, signature.settings) if name in taken), None)):
+        raise ConfigError(f"{signature.title} takes {clash}, and the API has such a field already", hint="rename it in a plugin's subclass")
 
 
 def body_model(family: Family, pipeline: str) -> type[VideoFields]:
@@ -248,6 +260,11 @@ def body_model(family: Family, pipeline: str) -> type[VideoFields]:
                 for field, kind in MEDIA[name].items()
                 if field not in request_classes(family)[pipeline].unsupported_fields(family)
             }
+    for name in MEDIA:
+        if filled := family.signature and family.signature.filled_by(name):
+            own_name = RENAMED.get(name, name)
+            arguments = ", then ".join(f"`{each.name}`" for each in filled)
+            fields[own_name] = Annotated[fields[own_name], Field(description=f"The pipeline's {arguments}.")]
     for name, maximum in family.max_references.items():
         if name in fields:
             fields[name] = Annotated[fields[name], Field(max_length=maximum)]
@@ -284,6 +301,7 @@ class RequestReader:
     ) -> None:
         for family in families.values():
             check_plugin_fields(family.plugins)
+            check_signature_fields(family)
         self.families = families
         self.load_errors = load_errors or {}
         self._default = default or next(iter(families), "")

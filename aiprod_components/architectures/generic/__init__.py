@@ -1,0 +1,33 @@
+"""Declare the `generic` architecture, which serves any video pipeline of diffusers or of a plugin that no other one is tuned for.
+
+The denoiser calls the pipeline as it is (`stages.py`). The text encoder and the VAE decoder get stages of their own only if the
+pipeline's source shows that this changes no result (`splits.py`). `description.py` reads what the pipeline takes.
+"""
+
+from aiprod_components.architectures.generic.options import GenericOptions
+from aiprod_components.families.architecture import LORA_BUDGET_ARGS, Architecture, Lazy, StageCode
+from aiprod_components.families.base import RANDOM_WEIGHTS, Family
+from aiprod_components.media.output.options import ENCODING_ARGS
+from aiprod_components.stages import PROMPT_ENHANCER
+
+ARCHITECTURE = Architecture[Family](
+    name="generic",
+    # Accept every model with real weights. The other architectures are asked first, so this one gets only the rest.
+    recognizes=lambda args: args.get("weights", RANDOM_WEIGHTS) != RANDOM_WEIGHTS,
+    options=GenericOptions,
+    common_args=("weights", "loras", *LORA_BUDGET_ARGS, "prompt_enhancer", "watermark", *ENCODING_ARGS, "plugins"),
+    unknown_arg_error="{option} is no option of {name}, which takes the generic path; its options are {options}",
+    make=Lazy(f"{__name__}.family:make"),
+    loads_plugin_classes=True,
+    stages={  # each family names the networks of its stages
+        "prompt_enhancer": PROMPT_ENHANCER,
+        "text_encoder": StageCode(
+            f"{__name__}.stages:GenericPromptEncoder", exists=lambda family: bool(family.networks_of("text_encoder"))
+        ),
+        "denoiser": StageCode(f"{__name__}.stages:GenericDenoiser"),
+        "vae_decoder": StageCode(f"{__name__}.stages:GenericDecoder"),
+    },
+    pipelines=("native",),
+    preloads=("diffusers.pipelines.pipeline_utils",),
+    is_placed_by_weights=True,
+)

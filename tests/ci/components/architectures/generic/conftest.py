@@ -1,0 +1,4 @@
+from tests.support.components.architectures.generic.fixtures import guardrail, untuned
+from tests.support.plugins import site
+
+__all__ = ["guardrail", "site", "untuned"]
