@@ -57,6 +57,7 @@ nav:
           - MiniMax-H3: models/minimax-h3.md
           - JoyAI-Echo: models/joyai-echo.md
           - Other models of diffusers: models/models.md
+          - models/any-pipeline.md
           - models/other-engines.md
           - models/memory.md
           - models/acceleration.md

@@ -5,13 +5,13 @@ from typing import Any, Protocol
 
 import torch
 
-from aiprod_components.calls import DenoiseAgain
+from aiprod_components.calls import DecodeVideo, DenoiseAgain
 from aiprod_components.devices.detection import CPU, chosen_device
 from aiprod_components.families.base import Family
 from aiprod_components.plan import Plan, Step, fill
 from aiprod_components.stages import make_stage
 from aiprod_components.stages.base import Progress, Stage
-from aiprod_components.values import UnenhancedPrompt
+from aiprod_components.values import UnenhancedPrompt, Video
 
 
 class NoProgress:
@@ -61,6 +61,8 @@ def run_plan(
         results[step.name] = stages[step.stage_id].run(call, watch(step)) if known is None else known
         if isinstance(result := results[step.name], UnenhancedPrompt):
             warn(result.warning)
+        if isinstance(call, DecodeVideo) and isinstance(result, Video) and result.shape != call.video:  # only on the generic path
+            warn(f"{call.video.describe()} became {result.shape.describe()} in {plan.family}'s pipeline")
     return results[plan.output]
 
 

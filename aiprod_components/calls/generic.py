@@ -46,7 +46,7 @@ class EncodePipelinePrompt(Call["TensorTree"]):
 class CallPipeline(Call[Any]):
     """Run the pipeline. With `decodes` the result is its frames, and otherwise the arguments with which it would decode them.
 
-    `video` is the shape that it must make, and `passes` estimates its passes through the denoising network.
+    `video` is the shape that it is asked for, and `passes` estimates its passes through the denoising network.
     `encoded` is the result of its `encode_prompt`, if another stage has the text encoder.
     """
 

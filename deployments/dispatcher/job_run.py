@@ -23,7 +23,7 @@ from deployments.messages.orders import CachedStep, ForJob, Order, Publish, Publ
 from deployments.messages.receipts import applied_loras
 from deployments.results.index import CachedResult
 from deployments.results.job_results import JobResults
-from deployments.results.reports import record_reports, remote_shape_fields
+from deployments.results.reports import made_shape_fields, record_reports
 from deployments.scheduling.batch_gates import BatchGates
 from deployments.scheduling.job_priority import JobPriority
 from deployments.scheduling.routing import Demand
@@ -213,7 +213,7 @@ class JobRun:
         """Complete the job, and index the results that were not reported, in one transaction. None: the claim is lost."""
         hours = self._args.hours_to_keep(is_draft=self.job.is_draft)
         seconds = None if hours is None else hours * 3600
-        output = output | remote_shape_fields(self.receipts)
+        output = output | made_shape_fields(self.receipts)
         if self.job.is_streamed:  # by which a reader tells the stream's end from its deletion
             output["parts"] = self._job_cache.part_count
         with self._storage.database.write():

@@ -62,7 +62,7 @@ class StepReceipt(TypedDict):
     text: NotRequired[str]  # what a language model wrote
     warning: NotRequired[str]  # why the prompt was left unchanged
     verdict: NotRequired[Verdict]  # the moderator's decision
-    shape: NotRequired[dict[str, Any]]  # the VideoShape of a file that another server made
+    shape: NotRequired[dict[str, Any]]  # the VideoShape of a file that another server or an untuned pipeline made
     loras: NotRequired[list[AppliedLora]]
     left_out: NotRequired[str]  # the computation that the step skipped, for a video's `acceleration`
     ranks: NotRequired[list[int]]  # the number of ranks in each sampler step

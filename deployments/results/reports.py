@@ -34,7 +34,7 @@ def record_reports(reports: Iterable[Report], storage: Storage) -> None:
         if report.published is not None and not is_signed:
             # The size is 0, since files in a job's folder do not count towards the result cache's size.
             results[_key_of(report)] = CachedResult(
-                report.published.prefix, 0, asdict(report.published) | remote_shape_fields([report.receipt])
+                report.published.prefix, 0, asdict(report.published) | made_shape_fields([report.receipt])
             )
     ResultIndex(storage.database).record(results)
 
@@ -64,8 +64,8 @@ def index_or_discard_results(reports: Sequence[Report], storage: Storage) -> Non
         storage.artifacts.delete(*files)
 
 
-def remote_shape_fields(receipts: Sequence[StepReceipt | None]) -> dict[str, Any]:
-    """Return the shape of a video that a remote server made, as fields for the job's output."""
+def made_shape_fields(receipts: Sequence[StepReceipt | None]) -> dict[str, Any]:
+    """Return the shape of a video that a remote server or an untuned pipeline made, as fields for the job's output."""
     return next(({"shape": receipt["shape"]} for receipt in reversed(receipts) if receipt and "shape" in receipt), {})
 
 

@@ -5,17 +5,29 @@ from typing import Any
 
 import diffusers
 import torch
-from transformers import CLIPImageProcessor, CLIPVisionConfig, CLIPVisionModelWithProjection, Gemma2Config, Gemma2Model
+from transformers import (
+    CLIPImageProcessor,
+    CLIPVisionConfig,
+    CLIPVisionModelWithProjection,
+    Gemma2Config,
+    Gemma2Model,
+    LlamaConfig,
+    LlamaModel,
+)
 
 from testbed.models.tiny_diffusers import (
     QWEN,
     WAN_IMAGE_SHAPE,
     WAN_SCHEDULE,
+    WAN_SHAPE,
     WAN_SIZE,
     WIDTH,
+    clip,
+    cogvideox,
     eyes,
     lively,
     qwen_tokenizer,
+    skyreels,
     t5,
     t5_tokenizer,
     wan,
@@ -104,12 +116,72 @@ def stable_video_diffusion() -> Any:
     )
 
 
+def hunyuan_video() -> Any:
+    size = {"num_attention_heads": 2, "attention_head_dim": 12, "num_layers": 1, "num_single_layers": 1, "num_refiner_layers": 1}
+    shape = {"in_channels": 4, "out_channels": 4, "text_embed_dim": 16, "pooled_projection_dim": WIDTH, "rope_axes_dim": (4, 4, 4)}
+    encoder, tokenizer = clip()
+    return diffusers.HunyuanVideoPipeline(
+        transformer=lively(diffusers.HunyuanVideoTransformer3DModel(**size, **shape)),
+        vae=lively(
+            diffusers.AutoencoderKLHunyuanVideo(latent_channels=4, block_out_channels=(8,) * 4, layers_per_block=1, norm_num_groups=4)
+        ),
+        scheduler=diffusers.FlowMatchEulerDiscreteScheduler(shift=7.0),
+        text_encoder=lively(LlamaModel(LlamaConfig(**QWEN))),
+        tokenizer=qwen_tokenizer(),
+        text_encoder_2=encoder,
+        tokenizer_2=tokenizer,
+    )
+
+
+def animatediff() -> Any:
+    """A UNet for images and its motion layers, which the pipeline joins when it is built."""
+    size = {"block_out_channels": (8, 8), "layers_per_block": 1, "norm_num_groups": 2, "cross_attention_dim": WIDTH, "sample_size": 4}
+    blocks = {"down_block_types": ("CrossAttnDownBlock2D", "DownBlock2D"), "up_block_types": ("UpBlock2D", "CrossAttnUpBlock2D")}
+    motion = {"motion_layers_per_block": 1, "motion_norm_num_groups": 2, "motion_num_attention_heads": 2}
+    unet = lively(diffusers.UNet2DConditionModel(**size, **blocks))
+    encoder, tokenizer = clip()
+    pipeline = diffusers.AnimateDiffPipeline(
+        unet=unet,
+        motion_adapter=lively(diffusers.MotionAdapter(block_out_channels=(8, 8), **motion)),
+        vae=vae_of_four_channels(),
+        scheduler=diffusers.DDIMScheduler(clip_sample=False, steps_offset=1),
+        text_encoder=encoder,
+        tokenizer=tokenizer,
+    )
+    pipeline.unet = unet
+    return pipeline
+
+
+def vae_of_four_channels() -> Any:
+    blocks = {"down_block_types": ["DownEncoderBlock2D"] * 4, "up_block_types": ["UpDecoderBlock2D"] * 4, "block_out_channels": [8] * 4}
+    return lively(diffusers.AutoencoderKL(norm_num_groups=4, **blocks))
+
+
+def latte() -> Any:
+    size = {"num_attention_heads": 2, "attention_head_dim": 8, "num_layers": 1, "cross_attention_dim": 16, "caption_channels": WIDTH}
+    shape = {"in_channels": 4, "out_channels": 8, "sample_size": 4, "patch_size": 2, "video_length": 4}
+    return diffusers.LattePipeline(
+        transformer=lively(diffusers.LatteTransformer3DModel(norm_type="ada_norm_single", **size, **shape)),
+        vae=vae_of_four_channels(),
+        scheduler=diffusers.DDIMScheduler(),
+        text_encoder=t5(),
+        tokenizer=t5_tokenizer(),
+    )
+
+
 MODELS: dict[str, Callable[[], Any]] = {
     "wan-video-to-video": lambda: wan(diffusers.WanVideoToVideoPipeline),
     "wan-animate": wan_animate,
     "cosmos": cosmos,
     "sana-video": sana_video,
     "stable-video-diffusion": stable_video_diffusion,
+    "hunyuan-video": hunyuan_video,
+    "cogvideox-video-to-video": lambda: cogvideox(diffusers.CogVideoXVideoToVideoPipeline),
+    "animatediff": animatediff,
+    "latte": latte,
+    "skyreels-diffusion-forcing": lambda: skyreels(
+        diffusers.SkyReelsV2DiffusionForcingPipeline, shape=WAN_SHAPE | {"inject_sample_info": True}
+    ),
 }
 
 

@@ -200,11 +200,16 @@ def cut_after(plan: Plan, stages: Collection[str]) -> Plan:
     return replace(plan, steps=plan.steps[:count])
 
 
-def outlined(family: Family) -> Family:
-    """Return the family on the meta device. Raises ConfigError for a model that cannot be rehearsed."""
+def check_rehearsable(family: Family) -> None:
+    """Raise ConfigError for a model that computes here, but has no rehearsal."""
     if family.architecture.is_placed_by_weights:
         way_out = "`aiprod serve` places it by the sizes of its weights, and its `--save` writes that config"
         raise ConfigError(f"{family.name} takes the generic path, which has no rehearsal", hint=way_out)
+
+
+def outlined(family: Family) -> Family:
+    """Return the family on the meta device. Raises ConfigError for a model that cannot be rehearsed."""
+    check_rehearsable(family)
     if (outline := family.architecture.outline) is None:
         raise ConfigError(f"{family.name} is on another server, and needs nothing of the GPUs here; its engine says what it needs there")
     return outline.load()(family)

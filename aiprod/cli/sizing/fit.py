@@ -73,13 +73,14 @@ def fit(
         from aiprod.capacity.layouts.report import describe_choice, lines_of
         from aiprod.capacity.memory.fit import describe, describe_lone_video, describe_together, fit_together, time_lone_video
         from aiprod.capacity.memory.fit import fit as fit_stages
-        from aiprod.capacity.rehearsal.runner import Rehearsal
+        from aiprod.capacity.rehearsal.runner import Rehearsal, check_rehearsable
         from aiprod.capacity.sample_requests import PROMPT, grey_image
         from aiprod.cli.serving.generated_config import find_gpus, precision_for
         from aiprod.cli.videos.inprocess import plan_request
 
         local_gpus = [] if save is None else find_gpus()
         family = _family(args, pipeline)
+        check_rehearsable(family)
         if precision := precision_for(local_gpus or [gpu_kind], family, args):
             args |= precision
             family = _family(args, pipeline)

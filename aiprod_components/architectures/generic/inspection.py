@@ -4,7 +4,9 @@ import ast
 import dataclasses
 import inspect
 import math
+import warnings
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -48,7 +50,7 @@ def inspect_pipeline(folder: Path, index: Index) -> Description:
     others = {name: load_without_weights(each, folder / name) for name, each in classes.items() if name not in networks}
     # A constructor may load a part itself, as Cosmos does with its guardrail. This pipeline never runs, so it needs none.
     self_made = {name: nn.Module() for name in _parts_made_by(kind) if name not in classes}
-    pipeline = build_pipeline(folder, index, networks | others | self_made, device=CPU)
+    pipeline = _build_without_weights(folder, index, networks | others | self_made)
     # Another stage would load such a part again. And the source of a plugin's class need not be what runs.
     can_split = is_of_diffusers(kind) and not self_made and all(getattr(pipeline, name, None) is networks[name] for name in networks)
     declared = declared_by(kind)
@@ -64,6 +66,14 @@ def inspect_pipeline(folder: Path, index: Index) -> Description:
         lora_loader=next((each.__name__ for each in kind.__mro__ if each.__module__ == "diffusers.loaders.lora_pipeline"), None),
         max_tokens=_default_number(declared, "max_sequence_length") or _tokenizer_window(others.get("tokenizer")),
     )
+
+
+def _build_without_weights(folder: Path, index: Index, parts: Mapping[str, Any]) -> Any:
+    """Build a pipeline from networks that have no weights. Raises CheckpointError."""
+    # A constructor that copies networks into a new one needs the meta device, and one that reads a tensor's values needs the CPU.
+    with suppress(CheckpointError), torch.device("meta"), warnings.catch_warnings(action="ignore"):
+        return build_pipeline(folder, index, parts, device=CPU)
+    return build_pipeline(folder, index, parts, device=CPU)
 
 
 def makes_video(kind: type) -> bool:
@@ -115,7 +125,7 @@ def _geometry_of(
     frames = _first_number(length, config.get("num_frames"), config.get("sample_frames")) or FALLBACK.num_frames // time * time + (time > 1)
     rate = signature.rate and signature.rate.default
     video = VideoShape(frames, side("height"), side("width"), float(rate) if isinstance(rate, int | float) else FALLBACK.frame_rate)
-    # Where its own default is off the usual grid, the pipeline has other rules. The decoder still checks what it has made.
+    # Where its own default is off the usual grid, the pipeline has other rules. A job says if it gets another shape.
     multiple = max(math.gcd(space * patch, video.height, video.width), 2)
     channels = (_first_number(config.get("out_channels"), config.get("in_channels")) or 1) * patch**2
     return LatentGrid(1 if (frames - 1) % time else time, multiple, channels), video

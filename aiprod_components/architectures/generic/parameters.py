@@ -50,7 +50,7 @@ def declared_by(kind: type) -> dict[str, Declared]:
     for depth, owner in enumerate(each for each in kind.__mro__ if "__call__" in vars(each)):
         function = vars(owner)["__call__"]
         parameters = list(inspect.signature(function).parameters.values())[1:]
-        with suppress(NameError):  # annotations that are text may name what only a type checker imports
+        with suppress(NameError, TypeError):  # annotations that are text may be valid only for a type checker
             parameters = list(inspect.signature(function, eval_str=True).parameters.values())[1:]
         read = names_in(source_of(function).body) if is_of_diffusers(owner) else {each.name for each in parameters}
         for each in parameters:
@@ -89,7 +89,8 @@ def _find_media(declared: dict[str, Declared], plain: dict[str, Parameter], *, h
     video_field = "reference_video"
     for name, each in declared.items():
         annotation = each.parameter.annotation
-        if annotation is not inspect.Parameter.empty and not re.search(r"Image|list", str(annotation)):
+        # `last_image` is annotated as a tensor, but goes through the same preprocessing as `image`.
+        if annotation is not inspect.Parameter.empty and name != "last_image" and not re.search(r"Image|list", str(annotation)):
             continue
         if name in IMAGE_FIELDS:
             yield MediaParameter(name, IMAGE_FIELDS[name], each.is_required)

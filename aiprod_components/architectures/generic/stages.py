@@ -9,7 +9,7 @@ import functools
 import json
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager, nullcontext
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from inspect import signature
 from typing import Any, NoReturn, Self, cast
 
@@ -26,19 +26,21 @@ from aiprod_components.architectures.hf.fuser import make_fuser
 from aiprod_components.architectures.hf.placement import place_transformer, prepare_encoder
 from aiprod_components.architectures.hf.weights.weight_sources import build_empty
 from aiprod_components.calls import DecodeVideo
+from aiprod_components.calls.decoding import RAW_FRAMES
 from aiprod_components.calls.generic import CallPipeline, EncodePipelinePrompt, MediaArgument, PipelineArguments
+from aiprod_components.calls.stream import EncodePart, StreamPart
 from aiprod_components.errors import InvalidRequestError, NumericalError, UnsupportedOptionError
 from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.media.footage import read_footage
 from aiprod_components.media.images import as_image, read_image, read_whole_image
 from aiprod_components.plugins import blaming
-from aiprod_components.stages.base import Progress
+from aiprod_components.stages.base import Progress, UnfinishedResult
 from aiprod_components.stages.shared_networks import load_once
 from aiprod_components.stages.stage_loras import StageLoras
 from aiprod_components.stages.vae_decoder import VideoDecoder
 from aiprod_components.stages.video_file import CHUNK, Pixels
 from aiprod_components.tensors import Frames, TensorTree
-from aiprod_components.values import Footage, VideoShape
+from aiprod_components.values import Footage, Video, VideoShape
 
 OUTPUT_TYPE = "np"
 
@@ -198,19 +200,13 @@ def _read_media(given: MediaArgument, progress: Progress) -> Image.Image | list[
     return Image.fromarray(read_image(as_image(source), height=given.shape.height, width=given.shape.width)[0, 0])
 
 
-def _as_pixels(videos: Any, planned: VideoShape, *, title: str) -> Pixels:
-    """Convert a pipeline's batch of one video to bytes, as diffusers does for PIL images.
-
-    Raises InvalidRequestError if it has another shape than planned, since the job and all later stages rely on that.
-    """
+def _as_pixels(videos: Any, *, title: str) -> Pixels:
+    """Convert a pipeline's batch of one video to bytes, as diffusers does for PIL images. Raises InvalidRequestError."""
     batch = np.asarray(videos)
     frames = batch[0] if batch.ndim == 5 and len(batch) == 1 else batch
     if frames.ndim != 4 or frames.shape[-1] != 3:
         problem = f"{title} returned an array {list(batch.shape)} instead of the RGB frames of one video"
         raise InvalidRequestError(problem, hint="leave out the fields that change its output")
-    if (made := VideoShape(*frames.shape[:3], planned.frame_rate)) != planned:
-        field = "num_frames" if made.num_frames != planned.num_frames else "width"
-        raise InvalidRequestError(f"{title} made {made.describe()} instead of {planned.describe()}", field=field, hint="ask for that")
     if frames.dtype == np.uint8:
         return torch.from_numpy(frames)[None]
     pixels = torch.empty(frames.shape, dtype=torch.uint8)
@@ -269,7 +265,7 @@ class GenericDenoiser:
                 elif decoding == DECODE_LATENTS:
                     setattr(pipeline, DECODE_LATENTS, _stop)
                 output = pipeline(**arguments)
-                pixels = _as_pixels(output[0], call.video, title=self._family.signature.title)
+                pixels = _as_pixels(output[0], title=self._family.signature.title)
         except _Reached as reached:
             return reached.value
         return Frames(pixels, call.video.frame_rate)
@@ -292,19 +288,30 @@ class GenericDecoder(VideoDecoder):
         self._family = family
         self._pipeline = None if family.description.decoding is None else _StagePipeline(family, "vae_decoder", device)
 
-    def vae_frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
+    def compute(self, call: DecodeVideo | EncodePart, progress: Progress) -> UnfinishedResult[Video | StreamPart]:
+        """Decode the whole video first, since only the frames tell its shape: a pipeline may round or add to what it is asked for."""
+        assert isinstance(call, DecodeVideo), "a video of one chunk has no stream parts"
         (clip,) = call.clips
-        pixels = clip.pixels if isinstance(clip, Frames) else self._decode(cast(TensorTree, clip), call.video, progress)
-        pieces = pixels.split(CHUNK, dim=1)
+        pixels = clip.pixels if isinstance(clip, Frames) else self._decode(cast(TensorTree, clip), progress)
+        _, num_frames, height, width, _ = pixels.shape
+        made = VideoShape(num_frames, height, width, call.video.frame_rate)
+        if made != call.video and (call.container == RAW_FRAMES or height % 2 or width % 2):
+            reason = "the next stage is planned for" if call.container == RAW_FRAMES else "an mp4 needs even sides, such as"
+            problem = f"{self._family.signature.title} made {made.describe()}, and {reason} {call.video.describe()}"
+            raise InvalidRequestError(problem, field="num_frames", hint="ask for a size and a length that it makes exactly")
+        return super().compute(replace(call, clips=(Frames(pixels, made.frame_rate),), video=made), progress)
+
+    def vae_frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
+        pieces = cast(Frames, call.clips[0]).pixels.split(CHUNK, dim=1)
         for done, piece in enumerate(pieces, start=1):
             yield piece
             progress.advance(done, len(pieces))
 
-    def _decode(self, clip: TensorTree, video: VideoShape, progress: Progress) -> Pixels:
+    def _decode(self, clip: TensorTree, progress: Progress) -> Pixels:
         assert self._pipeline is not None, "the denoiser decodes otherwise"
         args, kwargs = clip.open(self._device)
         with self._pipeline.for_one_call(progress) as pipeline:
             is_vae = self._family.description.decoding == VAE_DECODE
             decoded = pipeline.vae.decode(*args, **kwargs)[0] if is_vae else pipeline.decode_latents(*args, **kwargs)
             frames = pipeline.video_processor.postprocess_video(decoded, output_type=OUTPUT_TYPE)
-        return _as_pixels(frames, video, title=self._family.signature.title)
+        return _as_pixels(frames, title=self._family.signature.title)

@@ -136,7 +136,8 @@ class CallRun:
         presets = self._resources.presets[self._stage]
         preset = presets.find(call, fingerprint=None if job is None else job.fingerprint)
         value = await self._make_value(task) if preset is None else preset
-        shape = value.shape if isinstance(call, RequestVideo) and isinstance(value, Video) else None
+        may_differ = isinstance(call, RequestVideo) or self._stage.family.signature is not None  # from the planned shape
+        shape = value.shape if may_differ and isinstance(value, Video) else None
         if job is not None and job.publish is not None and isinstance(value, Video):
             with self._spans.phase(PUBLISH):
                 value = await self._beside(partial(self._publish, value, job.artifacts, job.publish))

@@ -205,7 +205,7 @@ def requested_of(job: Job) -> Requested:
 
 
 def _as_made(job: Job) -> Requested:
-    """Correct what was requested by the file, where another server has made it, and warn of each change."""
+    """Correct what was requested by the file, where another server or an untuned pipeline has made it, and warn of each change."""
     requested = requested_of(job)
     if (shape := (job.output or {}).get("shape")) is None:
         return requested
@@ -219,10 +219,9 @@ def _as_made(job: Job) -> Requested:
         "fps": video.frame_rate,
         "seconds": _length(video),
     }
+    where = f"in {job.family}'s pipeline" if job.pipeline == "native" else f"on {job.family}'s server"
     changes = [
-        f"{name}: {requested[name]} became {made[name]} on {job.family}'s server"
-        for name in ("size", "num_frames", "fps")
-        if made[name] != requested[name]
+        f"{name}: {requested[name]} became {made[name]} {where}" for name in ("size", "num_frames", "fps") if made[name] != requested[name]
     ]
     return {**made, "warnings": [*requested["warnings"], *changes]}
 

@@ -84,6 +84,7 @@ def case(request, model_of):
 
 def test_every_architecture_with_a_denoiser_is_here(model_of):
     expected = {name for name, architecture in ARCHITECTURES.items() if "denoiser" in architecture.stages}
+    expected.remove("generic")  # its denoiser calls a whole pipeline, and takes no single steps
     assert {model_of(name).family.architecture.name for name in FOLDERS} == expected
 
 

@@ -53,6 +53,7 @@ MODELS["minimax-h3"] = [{"image": ..., "num_frames": 124, **STEPS}]
 MODELS["minimax-h3-references"] = [
     {"reference_images": ..., "reference_videos": ..., "num_frames": 124, "num_inference_steps": 4, "acceleration": "regular"}
 ]
+MODELS["wan-video-to-video"] = [{"reference_video": ..., "strength": 1.0, **STEPS}]  # on the generic path
 MODELS["joyai-echo"] = [{"image": ..., "reference_images": ...}]
 OTHERS = {"ltx2-2.0": LTX2, "ltx2-2.5": LTX2, "qwen-image": ONE, "ltx-video-0.9.1": ONE} | dict.fromkeys(
     ("wan-2.2-a14b", "wan-2.2-5b", "hunyuan-video-1.5-i2v", "z-image", "flux-dev", "skyreels-v2", "cogvideox-1.5", "mochi"), ONE

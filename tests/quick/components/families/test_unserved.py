@@ -1,4 +1,4 @@
-"""A pipeline that is not served is refused with its own name and the way to add it."""
+"""A modular pipeline that is not served is refused with its own name and the way to add it."""
 
 import json
 
@@ -27,7 +27,7 @@ def write(folder, indexes):
         ("ltx2", {MODULAR: HELIOS}, "HeliosModularPipeline.*name of its own"),
         ("new", {STANDARD: HELIOS}, "HeliosModularPipeline.*modular/kinds.py.*MiniMaxH3"),
         ("new", {MODULAR: HELIOS | {"_class_name": "ModularPipeline"}}, "HeliosBlocks"),
-        ("new", {MODULAR: HELIOS, STANDARD: SANA}, "SanaPipeline.*other-engines.md.*kinds.py.*WanPipeline"),
+        ("new", {MODULAR: HELIOS, STANDARD: SANA}, "no folder transformer, which model_index.json names"),  # the standard one counts
         ("new", {MODULAR: []}, MODULAR),
     ],
 )

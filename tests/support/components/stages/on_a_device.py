@@ -28,6 +28,8 @@ from aiprod_components.stages.base import SteppedStage, run_steps
 from aiprod_components.tensors import TensorTree, Waveform
 from aiprod_components.values import Footage, InputImage, Video
 from testbed.models.tiny_ltx2 import make_lora
+from testbed.models.tiny_untuned import MODELS as UNTUNED
+from testbed.models.tiny_untuned import write_untuned
 from testbed.pretend_device import CPU, PRETEND, PretendTensor
 from tests.support.components.architectures.modular import comfy_files as comfy
 from tests.support.components.stages.language_model import GOOD, learn, make_tokenizer, question, save
@@ -109,6 +111,9 @@ def family_for(model: str, folder: Path) -> Family:
         for seed, name in enumerate(("distilled", "dolly"), start=1):
             make_lora(folder / f"loras/{name}.safetensors", made, seed=seed)
         return make_family("ltx2", weights=str(made), loras=str(folder / "loras"), precision="float32", cache=0.01)
+    if model in UNTUNED:
+        write_untuned(model, folder / "model")
+        return make_family("it", weights=str(folder / "model"), precision="float32")
     weights = write_model(model.removesuffix("-split"), folder / "model")
     return make_family("it", weights=str(weights), precision="float32", split=model.endswith("-split"))
 

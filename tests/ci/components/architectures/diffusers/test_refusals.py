@@ -51,7 +51,7 @@ def half_there(folder: Path) -> None:
 
 
 DAMAGES: dict[str, tuple[Callable[[Path], None], str]] = {
-    "of an unknown pipeline": (with_json(model_index={"_class_name": "SanaPipeline"}), "SanaPipeline.*not served"),
+    "of an untuned pipeline for images": (with_json(model_index={"_class_name": "SanaPipeline"}), "SanaPipeline.*makes no video"),
     "with a pipeline of its own": (
         with_json(model_index={"_class_name": ["my.py", "Mine"]}),
         "names code of its own .*, which is never",
@@ -88,11 +88,10 @@ def test_a_part_that_is_newer_than_diffusers_is_refused_by_its_stage(folder_of: 
         make_stage("vae_decoder", family, device=torch.device("cpu"))
 
 
-def test_a_form_of_a_known_model_that_is_not_served_is_named(folder_of: FolderOf, tmp_path: Path) -> None:
+def test_an_untuned_form_of_a_known_model_takes_the_generic_path(folder_of: FolderOf, tmp_path: Path) -> None:
     folder = shutil.copytree(folder_of("kandinsky-5"), tmp_path / "Pro")
     with_json(transformer__config={"attention_type": "nabla"})(folder)
-    with pytest.raises(AiprodError, match=r"transformer\.attention_type: regular"):
-        make_family("pro", weights=str(folder))
+    assert "generic path" in str(make_family("pro", weights=str(folder)).warning)
 
 
 def test_a_folder_that_is_refused_leaves_the_others_serving(folder_of: FolderOf, tmp_path: Path) -> None:

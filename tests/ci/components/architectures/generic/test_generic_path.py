@@ -1,25 +1,33 @@
 """What a model on the generic path has beside its frames: fields, jobs, progress, LoRAs, plugins and a layout."""
 
+import io
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
+from dataclasses import replace
 
+import diffusers
 import numpy as np
 import pytest
 import torch
 import yaml
 
+from aiprod import VideoGenerator, VideoSettings
 from aiprod.capacity.gpus import GPUS
 from aiprod.cli.serving import generated_config
 from aiprod.cli.serving.planned_start import planned_config
 from aiprod_components.architectures import make_family
+from aiprod_components.architectures.generic.inspection import makes_video
+from aiprod_components.architectures.generic.parameters import read_signature
 from aiprod_components.architectures.hf import placement
 from aiprod_components.errors import CancelledError, CheckpointError, ConfigError, InvalidRequestError
 from aiprod_components.media.decode import decode_video
 from aiprod_components.pipelines.features.moderation import with_moderation_checks
 from aiprod_components.watermarks import make_watermark
+from deployments.service.parsing.request_reader import RequestReader
 from testbed.models.tiny_diffusers import wan
 from testbed.models.tiny_untuned import FORBIDDEN_WORD
 from tests.support.components.architectures.diffusers.damage import with_json
@@ -27,6 +35,7 @@ from tests.support.components.architectures.generic.fixtures import (
     ASKED,
     IMAGE,
     PROMPT,
+    SEED,
     Served,
     clip,
     digest_of,
@@ -35,6 +44,7 @@ from tests.support.components.architectures.generic.fixtures import (
     sent_clip,
     sent_image,
 )
+from tests.support.hub import running_hub
 from tests.support.whole_server import whole_server
 
 WAN, SVD = "wan-video-to-video", "stable-video-diffusion"
@@ -86,6 +96,15 @@ def test_a_prompt_is_refused_by_a_pipeline_that_reads_none(untuned):
     with pytest.raises(InvalidRequestError, match="reads no prompt"):
         served.read(body)
     assert "reads no prompt" in served.read(body | {"allow_partial": True}).warnings[0]
+
+
+@pytest.mark.slow
+def test_python_makes_a_video_without_a_prompt(untuned):
+    IMAGE.save(file := io.BytesIO(), "PNG")
+    settings = VideoSettings(size="32x32", seed=SEED, num_inference_steps=2, image=file.getvalue(), more={"motion_bucket_id": 9})
+    with pytest.warns(UserWarning, match="generic path"), VideoGenerator(str(untuned(SVD)), precision="float32") as generator:
+        video = generator.generate("", settings)
+    assert video.frames_sha256 == digest_of(frames_of(load(untuned(SVD)), image=IMAGE, motion_bucket_id=9))
 
 
 def test_an_option_of_tuned_models_is_refused(untuned):
@@ -148,6 +167,7 @@ def test_a_cancelled_call_ends_there_and_does_not_change_the_next(served, expect
     assert served.make(edit()).frames_digest == digest_of(expected)
 
 
+@pytest.mark.slow
 def test_a_lora_gives_the_frames_of_diffusers_and_leaves_no_trace(untuned, expected, tmp_path):
     from safetensors.torch import save_file
 
@@ -204,6 +224,7 @@ def test_a_stage_on_frames_and_then_the_watermark_apply(untuned, site):
         assert served.make({"input_reference": sent_image(), "invert": invert}).frames_digest == digest_of(marked.numpy())
 
 
+@pytest.mark.slow
 def test_a_stage_on_latents_needs_a_decoder_of_its_own(untuned, site, expected):
     site.add("acme", STAGES)
     assert Served(untuned(WAN), plugins=["acme"]).make(edit(silence=True)).frames_digest != digest_of(expected)
@@ -256,7 +277,22 @@ def test_a_plugins_pipeline_makes_a_job_on_a_server(wan_folder, tmp_path):
         for sent, scale in (({}, 2.0), ({"guidance_scale": 5.0}, 5.0)):  # 5 is the parent's default
             frames = frames_of(plain, prompt=f"{PROMPT} wild", num_frames=5, guidance_scale=scale)
             assert server.make(body | sent).get("frames_sha256") == digest_of(frames)
-        assert "made 32x32, 5 frames instead of 32x32, 9 frames" in server.make(body | {"num_frames": 9, "drop": 4})["error"]["message"]
+        for _ in range(2):  # the second comes from the result cache
+            shorter = server.make(body | {"num_frames": 9, "drop": 4})
+            assert (shorter["num_frames"], shorter["warnings"]) == (5, ["num_frames: 9 became 5 in acme's pipeline"])
+
+
+@pytest.mark.slow
+def test_another_length_than_asked_for_is_told_and_never_given_to_a_stage(wan_folder, site):
+    site.add("stages", STAGES)
+    with_json(model_index={"_class_name": "AcmeWanPipeline"})(wan_folder)
+    served = Served(wan_folder, plugins=["acme", "stages"])
+    body = {"prompt": PROMPT, "num_frames": 9, "drop": 4}
+    warnings = []
+    assert served.make(body, warn=warnings.append).shape.num_frames == 5
+    assert warnings == ["32x32, 9 frames became 32x32, 5 frames in model's pipeline"]
+    with pytest.raises(InvalidRequestError, match="made 32x32, 5 frames, and the next stage"):
+        served.make(body | {"invert": True})
 
 
 def test_a_plugins_scheduler_and_model_replace_those_of_a_tuned_pipeline(wan_folder):
@@ -292,6 +328,29 @@ def test_serve_places_every_stage(name, gpus, untuned, tmp_path, monkeypatch):
     on_gpus = [each["name"] for each in model["deployments"] if each.get("ray_actor_options", {}).get("num_gpus")]
     assert bool(on_gpus) == bool(gpus)
     assert ("sizes of the weights" if gpus else "no GPU found") in said[0]
+
+
+@pytest.mark.slow
+def test_a_model_of_the_hub_is_served_by_its_name(untuned, expected, tmp_path, monkeypatch):
+    with running_hub(tmp_path / "cache", monkeypatch) as hub:
+        hub.publish("someone/edit", untuned(WAN))
+        served = Served("someone/edit")
+        assert not [file for file in hub.sent if file.endswith(".safetensors")]
+        assert served.make(edit()).frames_digest == digest_of(expected)
+
+
+@pytest.mark.slow
+def test_other_video_pipelines_of_diffusers_get_fields_that_the_api_can_tell_from_its_own(served):
+    kinds = [getattr(diffusers, name) for name in dir(diffusers) if re.search("(Video|World|Animate|Cosmos|Helios|LTX).*Pipeline$", name)]
+    refused = set()
+    for kind in (kind for kind in kinds if not kind.__name__.startswith("LTX2") and makes_video(kind)):
+        try:
+            description = replace(served.family.description, signature=read_signature(kind))
+        except CheckpointError:
+            refused.add(kind.__name__)
+        else:
+            assert RequestReader({"model": replace(served.family, description=description)}).schemas
+    assert refused == {"Cosmos2_5_TransferPipeline"}
 
 
 @pytest.mark.slow

@@ -39,6 +39,16 @@ CASES = {
     "cosmos": lambda: (GUIDED | {"num_frames": 9, "fps": 24}, {}, {}, []),
     "sana-video": lambda: (GUIDED | {"use_resolution_binning": False}, {"num_frames": 5}, {"frames": 5}, [TEXT]),
     "stable-video-diffusion": lambda: ({"motion_bucket_id": 40, "fps": 6}, {"input_reference": sent_image()}, {"image": IMAGE}, []),
+    "hunyuan-video": lambda: (GUIDED | {"num_frames": 5, "true_cfg_scale": 2.0, "prompt_2": "a ball"}, {}, {}, [DECODER]),
+    "cogvideox-video-to-video": lambda: (
+        GUIDED | {"use_dynamic_cfg": True, "num_inference_steps": 3},
+        {"reference_video": sent_clip(9)},
+        {"video": clip(9)},
+        [TEXT, DECODER],
+    ),
+    "animatediff": lambda: (GUIDED | {"num_frames": 4, "eta": 0.5}, {}, {}, []),
+    "latte": lambda: (GUIDED | {"clean_caption": False}, {"num_frames": 4}, {"video_length": 4}, [TEXT, DECODER]),
+    "skyreels-diffusion-forcing": lambda: (GUIDED | {"num_frames": 9, "ar_step": 1, "causal_block_size": 1}, {}, {}, [TEXT, DECODER]),
 }
 
 
