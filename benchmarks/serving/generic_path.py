@@ -15,14 +15,14 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-import diffusers
 import torch
+from diffusers.pipelines.skyreels_v2.pipeline_skyreels_v2_diffusion_forcing import SkyReelsV2DiffusionForcingPipeline
 
 from aiprod_components.architectures import make_family
 from aiprod_components.local import LocalStages, run_plan
 from aiprod_components.pipelines import parse_request
 from benchmarks.measuring import read_options, save
-from testbed.models.tiny_diffusers import WAN_SHAPE, WAN_SIZE, lively, wan
+from testbed.models.tiny_diffusers import WAN_SHAPE, skyreels
 from testbed.references.aligned import align_weights
 
 WIDE = {"num_attention_heads": 4, "attention_head_dim": 64, "ffn_dim": 1024}
@@ -35,11 +35,10 @@ def main() -> None:
     options = read_options(__doc__, pairs=5, seconds=10.0, layers=2)
     torch.set_num_threads(1)
     with tempfile.TemporaryDirectory() as folder:
-        transformer = lively(diffusers.SkyReelsV2Transformer3DModel(**{**WAN_SIZE, **WAN_SHAPE, **WIDE, "num_layers": options.layers}))
-        wan(diffusers.SkyReelsV2DiffusionForcingPipeline, transformer=transformer).save_pretrained(folder)
+        skyreels(SkyReelsV2DiffusionForcingPipeline, shape={**WAN_SHAPE, **WIDE, "num_layers": options.layers}).save_pretrained(folder)
         family = make_family("untuned", weights=folder, precision="float32")
         stages = LocalStages(family, device=torch.device("cpu"))
-        pipeline: Any = diffusers.DiffusionPipeline.from_pretrained(folder)
+        pipeline: Any = SkyReelsV2DiffusionForcingPipeline.from_pretrained(folder)
         pipeline.set_progress_bar_config(disable=True)
         align_weights(*pipeline.components.values())
 

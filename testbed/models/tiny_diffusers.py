@@ -311,7 +311,7 @@ def ltx_video(*, denoises: bool = True) -> Any:
 
 
 def skyreels(pipeline: Any = diffusers.SkyReelsV2Pipeline, *, shape: Mapping[str, int] = WAN_SHAPE, **parts: Any) -> Any:
-    transformer = lively(diffusers.SkyReelsV2Transformer3DModel(**WAN_SIZE, **shape))
+    transformer = lively(diffusers.SkyReelsV2Transformer3DModel(**{**WAN_SIZE, **shape}))
     scheduler = diffusers.UniPCMultistepScheduler(**WAN_SCHEDULE | {"flow_shift": 1.0})
     return wan(pipeline, transformer=transformer, scheduler=scheduler, **parts)
 

@@ -187,7 +187,7 @@ MODELS: dict[str, Callable[[], Any]] = {
 
 def write_untuned(name: str, folder: Any) -> None:
     """Write a model's folder. Like the published ones, that of Cosmos has no guardrail: the pipeline makes its own."""
-    with torch.random.fork_rng():
+    with torch.random.fork_rng([]):
         torch.manual_seed(0)
         pipeline = MODELS[name]()
     if hasattr(pipeline, "safety_checker"):

@@ -5,7 +5,7 @@ import math
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from types import UnionType
 from typing import Any, Literal, Union, get_args, get_origin
 
@@ -117,8 +117,8 @@ def as_plain(declared: Declared) -> Parameter | None:
     if (kind := _kind_of([*options, *map(type, items)])) is None:
         return None
     choices = tuple(choice for each in options if get_origin(each) is Literal for choice in get_args(each) if choice is not None)
-    found = Parameter(own.name, kind, is_list, tuple(items) if is_list and default is not None else default, declared.is_required)
-    return replace(found, is_inherited=declared.is_inherited, choices=choices, description=declared.description)
+    value = None if default is None else tuple(items) if is_list else items[0]
+    return Parameter(own.name, kind, is_list, value, declared.is_required, declared.is_inherited, choices, declared.description)
 
 
 def _options_of(annotation: Any) -> list[Any]:

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from functools import cache
 from typing import Any
 
-from diffusers import DiffusionPipeline
+from diffusers.pipelines.pipeline_utils import DiffusionPipeline
 
 ENCODE_PROMPT = "encode_prompt"
 VAE_DECODE = "vae.decode"
@@ -26,8 +26,8 @@ ENDING = r"self\.maybe_free_model_hooks\(\)|self\._\w+ = None|if not return_dict
 @cache
 def source_of(function: Any) -> ast.FunctionDef:
     """Parse a function. Raises OSError or TypeError if it has no source."""
-    (definition,) = ast.parse("if True:\n" + textwrap.indent(inspect.getsource(function), " ")).body[0].body  # pyright: ignore[reportAttributeAccessIssue]
-    return definition
+    block = ast.parse("if True:\n" + textwrap.indent(inspect.getsource(function), " "))  # `dedent` fails on texts with unindented lines
+    return next(node for node in ast.walk(block) if isinstance(node, ast.FunctionDef))
 
 
 def names_in(nodes: Iterable[ast.AST], context: type[ast.expr_context] = ast.Load) -> set[str]:

@@ -13,7 +13,6 @@ import diffusers
 import numpy as np
 import pytest
 import torch
-import yaml
 
 from aiprod import VideoGenerator, VideoSettings
 from aiprod.capacity.gpus import GPUS
@@ -27,6 +26,7 @@ from aiprod_components.errors import CancelledError, CheckpointError, ConfigErro
 from aiprod_components.media.decode import decode_video
 from aiprod_components.pipelines.features.moderation import with_moderation_checks
 from aiprod_components.watermarks import make_watermark
+from deployments.config.serve_config import check_config
 from deployments.service.parsing.request_reader import RequestReader
 from testbed.models.tiny_diffusers import wan
 from testbed.models.tiny_untuned import FORBIDDEN_WORD
@@ -324,7 +324,7 @@ def test_serve_places_every_stage(name, gpus, untuned, tmp_path, monkeypatch):
     with planned_config(
         [{"name": "model", "weights": str(untuned(name))}], path, request={}, pools=gpus == 2, api_args={}, say=said.append
     ):
-        model = yaml.safe_load(path.read_text())["applications"][0]
+        model = check_config(path)["applications"][0]
     on_gpus = [each["name"] for each in model["deployments"] if each.get("ray_actor_options", {}).get("num_gpus")]
     assert bool(on_gpus) == bool(gpus)
     assert ("sizes of the weights" if gpus else "no GPU found") in said[0]
