@@ -1,7 +1,7 @@
 """Declare the `generic` architecture, which serves any video pipeline of diffusers or of a plugin that no other one is tuned for.
 
 The denoiser calls the pipeline as it is (`stages.py`). The text encoder and the VAE decoder get stages of their own only if the
-pipeline's source shows that this changes no result (`splits.py`). `description.py` reads what the pipeline takes.
+pipeline's source shows that this changes no result (`splits.py`). `inspection.py` reads what the pipeline takes.
 """
 
 from aiprod_components.architectures.generic.options import GenericOptions

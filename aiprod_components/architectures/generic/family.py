@@ -8,7 +8,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from aiprod_components.architectures.generic import ARCHITECTURE
-from aiprod_components.architectures.generic.description import DENOISING_PARTS, ClassName, Description, Index, describe
+from aiprod_components.architectures.generic.description import DENOISING_PARTS, ClassName, Description, Index
+from aiprod_components.architectures.generic.description_process import describe
 from aiprod_components.architectures.generic.options import GenericOptions
 from aiprod_components.architectures.hf.family import FolderFamily, check_packages
 from aiprod_components.architectures.hf.folder import check_weights, licence_of, read_json, refuse_code

@@ -1,0 +1,68 @@
+"""Describe a folder's pipeline, without loading torch into a process that only plans.
+
+Such a process asks a child, which runs this module. The start cache stores the answer for all processes of the machine.
+"""
+
+import json
+import os
+import subprocess
+import sys
+from functools import cache
+from pathlib import Path
+
+from pydantic import TypeAdapter
+
+from aiprod_components.architectures.generic.description import Description, Index
+from aiprod_components.errors import AiprodError, CheckpointError
+from aiprod_components.families.fingerprint import files_in, fingerprint_of
+from aiprod_components.plugins.entry_points import digest_of_plugin
+from aiprod_components.start_cache import SMALL_ENTRY_BYTES, start_cache
+
+MAX_SECONDS = 900  # for the child, which imports torch and diffusers
+_QUESTION = TypeAdapter(tuple[Path, Index])
+_ANSWER = TypeAdapter(Description)
+
+
+def describe(folder: Path, index: Index) -> Description:
+    """Describe the pipeline of a folder. Raises CheckpointError if it cannot be served."""
+
+    @cache
+    def answer() -> bytes:
+        question = _QUESTION.dump_json((folder, index))
+        return _answer(question) if "torch" in sys.modules else _ask_child(question, folder)
+
+    tables = {"pipeline": index.pipeline, "parts": index.parts, "settings": index.settings}
+    key = fingerprint_of(tables | {"plugins": list(map(digest_of_plugin, index.plugins))}, files_in("weights", folder, "*/*config.json"))
+    stored = start_cache().fetch(key, lambda: [answer()], size=SMALL_ENTRY_BYTES // 2)
+    return _ANSWER.validate_json(answer() if stored is None else bytes(stored))
+
+
+def _answer(question: bytes) -> bytes:
+    from aiprod_components.architectures.generic.inspection import inspect_pipeline  # loads torch
+
+    return _ANSWER.dump_json(inspect_pipeline(*_QUESTION.validate_json(question)))
+
+
+def _ask_child(question: bytes, folder: Path) -> bytes:
+    # The child finds the packages that this process finds, and takes no GPU memory. `-P` adds no current folder to them.
+    environment = os.environ | {"PYTHONPATH": os.pathsep.join(filter(None, sys.path)), "CUDA_VISIBLE_DEVICES": ""}
+    command = [sys.executable, "-P", "-m", __name__]
+    try:
+        child = subprocess.run(command, input=question, env=environment, capture_output=True, timeout=MAX_SECONDS, check=False)
+    except subprocess.TimeoutExpired as error:
+        raise CheckpointError(f"the pipeline of {folder} was not imported in {MAX_SECONDS} s", hint="start the model again") from error
+    if child.returncode:
+        reason = (child.stderr.decode(errors="replace").strip().splitlines() or ["its process ended"])[-1]
+        raise CheckpointError(f"the pipeline of {folder} cannot be imported ({reason})", hint="check the installation with `aiprod doctor`")
+    answer = child.stdout.splitlines()[-1]  # the imports may have printed other lines before it
+    if isinstance(refusal := json.loads(answer), str):
+        raise CheckpointError(refusal)
+    return answer
+
+
+if __name__ == "__main__":
+    try:
+        printed = _answer(sys.stdin.buffer.read()).decode()
+    except AiprodError as refused:
+        printed = json.dumps(refused.message)
+    sys.stdout.buffer.write(f"\n{printed}\n".encode())
