@@ -1,10 +1,12 @@
 """Define the config options of a model on the generic path: those that need no knowledge of its networks."""
 
 from dataclasses import dataclass, field
-from typing import ClassVar
+from typing import Annotated, ClassVar
+
+from pydantic import Field
 
 from aiprod_components.architectures.hf.options import ComputeOptions
-from aiprod_components.families.options import MemorySaving
+from aiprod_components.families.options import AUTO, MemorySaving
 
 
 @dataclass(frozen=True)
@@ -14,6 +16,10 @@ class GenericOptions(ComputeOptions):
     hub_options: ClassVar[tuple[str, ...]] = ()
     choices: ClassVar[dict[str, tuple[str, ...]]] = {**ComputeOptions.choices, "precision": ("bfloat16", "float32")}
 
+    precision: Annotated[str, Field(description="bfloat16 or float32. Wan's VAE always has float32.")] = "bfloat16"
+    tiling: Annotated[str, Field(description="always turns on the VAE's own tiles, which save memory. auto and never leave them off.")] = (
+        AUTO
+    )
     reference: bool = field(default=True, kw_only=True)  # the networks and their LoRAs compute as in diffusers
 
     @classmethod
