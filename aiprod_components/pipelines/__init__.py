@@ -55,7 +55,7 @@ def request_classes(family: Family | None) -> Mapping[str, type[VideoRequest]]:
         return PIPELINES
     signature = family.signature
     classes = PIPELINES if signature is None else PIPELINES | {"native": derive_generic(signature, family.limits)}
-    return derive_classes(tuple(classes.values()), family.plugins.names) if family.plugins else classes
+    return derive_classes(tuple(classes.values()), family.plugins.names, parse_request) if family.plugins else classes
 
 
 def pipelines_of(family: Family) -> dict[str, type[VideoRequest]]:

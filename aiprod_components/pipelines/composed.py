@@ -3,7 +3,7 @@
 The function gets a `Graph`. Each of the graph's methods adds steps to one plan, and returns a `Clip` that stands for their result.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, ClassVar
 
@@ -17,6 +17,9 @@ from aiprod_components.pipelines.request.prompt_warnings import warn_of_truncati
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.plan import OtherFamily, Plan, PlanBuilder, Step, begin_with
 from aiprod_components.values import Footage, FootageShape, InputImage, Upload, VideoShape
+
+# The type of `parse_request`. It is passed in, since the package that defines it imports this module.
+ParseRequest = Callable[..., VideoRequest]
 
 
 @dataclass(frozen=True)
@@ -38,13 +41,16 @@ class Graph:
       fields: The plugin's request fields.
     """
 
-    def __init__(self, request: VideoRequest, fields: BaseModel, *, family: Family, families: Mapping[str, Family]) -> None:
+    def __init__(
+        self, request: VideoRequest, fields: BaseModel, *, family: Family, families: Mapping[str, Family], parse_request: ParseRequest
+    ) -> None:
         self.model = family.name
         self.prompt = request.prompt
         self.seed = request.seed
         self.video = request.video
         self.fields: Any = fields
         self._request = request
+        self._parse_request = parse_request
         self._family = family
         self._families = {**families, family.name: family}
 
@@ -54,8 +60,6 @@ class Graph:
         `settings` are the fields of a request, such as `size="64x64"`, `num_frames` and `fps`. The seed is by default this request's.
         `input_reference` and `reference_video` take an earlier clip. A size or length that the model cannot make becomes the nearest.
         """
-        from aiprod_components.pipelines import parse_request  # that package imports this module
-
         name, _, pipeline = model.partition("/")
         if name not in self._families:
             problem = f"pipeline {self._request.pipeline} needs the model {name}, and the models are {', '.join(self._families)}"
@@ -63,7 +67,7 @@ class Graph:
         family = self._families[name]
         fields, sources = _request_fields(settings)
         fields = {"prompt": prompt, "seed": self.seed, **fields, **({"pipeline": pipeline} if pipeline else {})}
-        request = parse_request(fields, family=family).fitted(family)
+        request = self._parse_request(fields, family=family).fitted(family)
         plan = request.plan_without_plugin_stages(family)
         for upload, (field, clip) in sources.items():
             plan = begin_with(plan, clip._plan, name=field, instead_of=upload)

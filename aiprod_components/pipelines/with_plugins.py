@@ -5,8 +5,8 @@ Schemas, validation and storage all follow these classes, so they need no knowle
 """
 
 import math
-from collections.abc import Collection, Mapping
-from functools import cache
+from collections.abc import Callable, Collection, Mapping
+from functools import cache, partial
 from typing import Annotated, Any, ClassVar, Literal, Self, cast
 
 from pydantic import BaseModel, Field, create_model, model_validator
@@ -17,7 +17,7 @@ from aiprod_components.declarations import load_code
 from aiprod_components.diffusion.schedulers import SCHEDULERS
 from aiprod_components.errors import ConfigError, PluginError
 from aiprod_components.families.base import Family
-from aiprod_components.pipelines.composed import Clip, Composed, Graph, plan_of
+from aiprod_components.pipelines.composed import Clip, Composed, Graph, ParseRequest, plan_of
 from aiprod_components.pipelines.features.plugin_stages import StageUse, with_stage
 from aiprod_components.pipelines.native import Native
 from aiprod_components.pipelines.optical_flow import OpticalFlow
@@ -37,6 +37,7 @@ class WithPlugins(VideoRequest, frozen=True):
 
     # Without their options, since all families with the same plugins share these classes.
     _plugins: ClassVar[Plugins]
+    _make_graph: ClassVar[Callable[..., Graph]]
 
     @model_validator(mode="after")
     def _run_plugin_validators(self) -> Self:
@@ -94,7 +95,7 @@ class WithPlugins(VideoRequest, frozen=True):
         use, code = next((use, each.code) for use in self._plugins for each in use.plugin.pipelines if each.name == self.pipeline)
         title = f"pipeline {self.pipeline} of plugin {use.name}"
         with blaming(title):
-            clip = load_code(code)(Graph(self, self.fields_of(use), family=family, families=families))
+            clip = load_code(code)(type(self)._make_graph(self, self.fields_of(use), family=family, families=families))
         if not isinstance(clip, Clip):
             raise PluginError(f"{title} returned a {type(clip).__name__}", hint="it must return its last clip")
         return plan_of(clip)
@@ -121,7 +122,9 @@ def _stages_after_decoding(plan: Plan) -> set[str]:
 
 
 @cache
-def derive_classes(built_in: tuple[type[VideoRequest], ...], names: tuple[str, ...]) -> dict[str, type[VideoRequest]]:
+def derive_classes(
+    built_in: tuple[type[VideoRequest], ...], names: tuple[str, ...], parse_request: ParseRequest
+) -> dict[str, type[VideoRequest]]:
     """Return the request classes for the plugins `names`, by pipeline. Raises ConfigError if a plugin takes a built-in name."""
     plugins = Plugins(tuple(map(PluginUse, names)))
     _check_names(plugins, built_in)
@@ -130,6 +133,7 @@ def derive_classes(built_in: tuple[type[VideoRequest], ...], names: tuple[str, .
         doc = None if isinstance(pipeline.code, str) else pipeline.code.__doc__
         own_name = (cast(Any, Literal)[pipeline.name], pipeline.name)
         classes[pipeline.name] = _derive(Composed, plugins, doc=doc or "A plugin's pipeline.", pipeline=own_name)
+        cast(Any, classes[pipeline.name])._make_graph = partial(Graph, parse_request=parse_request)
     return classes
 
 

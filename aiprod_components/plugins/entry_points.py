@@ -10,6 +10,7 @@ from functools import cache
 from importlib.metadata import EntryPoint, PackageNotFoundError, entry_points, version
 from importlib.util import find_spec
 from pathlib import Path
+from typing import cast
 
 from aiprod_components.declarations import LATENTS, PLUGIN_INPUTS, PLUGIN_POOL, Plugin, Sampler, Stage
 from aiprod_components.errors import ConfigError
@@ -88,7 +89,7 @@ def _problems(plugin: Plugin) -> Iterator[str]:
     for stage in plugin.stages:
         yield from (f"stage {stage.name} {problem}" for problem in _stage_problems(stage))
     for name, sampler in plugin.samplers.items():
-        if not isinstance(sampler, Sampler):
+        if not isinstance(cast(object, sampler), Sampler):  # a plugin need not be type-checked
             yield f"sampler {name} is a {type(sampler).__name__}; write Sampler(code, evaluations=...)"
     for code in plugin.diffusers:
         if not isinstance(code, type) and not (isinstance(code, str) and CLASS_PATH.fullmatch(code)):
