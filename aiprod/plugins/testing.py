@@ -72,18 +72,17 @@ def check_stage(
 
 def _check_cancelling(generator: VideoGenerator, stage: str, settings: VideoSettings) -> None:
     """Cancel a video at the stage's first report of progress, and check that it makes no further one."""
-    reports = 0
+    reports: list[JobProgress] = []
 
     def cancel(progress: JobProgress) -> None:
-        nonlocal reports
         if progress.stage == stage and progress.total:  # without a total, it only says that the stage is about to begin
-            reports += 1
+            reports.append(progress)
             raise CancelledError("the check has cancelled this video")
 
     try:
         generator.generate(PROMPT, settings, on_progress=cancel)
     except CancelledError:
-        if reports == 1:
+        if len(reports) == 1:
             return
     except Exception as error:
         raise AssertionError(f"stage {stage} turns a cancellation into another error; let it pass") from error

@@ -4,7 +4,7 @@ The function gets a `Graph`. Each of the graph's methods adds steps to one plan,
 """
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any, ClassVar
 
 from pydantic import BaseModel
@@ -27,7 +27,7 @@ class Clip:
     """A video or an image that the job will make. `shape` is its size, length and frame rate."""
 
     shape: VideoShape
-    _plan: Plan
+    plan: Plan = field(repr=False)  # the steps that make it; not for plugins
 
 
 class Graph:
@@ -69,9 +69,9 @@ class Graph:
         fields = {"prompt": prompt, "seed": self.seed, **fields, **({"pipeline": pipeline} if pipeline else {})}
         request = self._parse_request(fields, family=family).fitted(family)
         plan = request.plan_without_plugin_stages(family)
-        for upload, (field, clip) in sources.items():
-            plan = begin_with(plan, clip._plan, name=field, instead_of=upload)
-        earlier = (loss for _, clip in sources.values() for loss in clip._plan.losses)
+        for upload, (setting, clip) in sources.items():
+            plan = begin_with(plan, clip.plan, name=setting, instead_of=upload)
+        earlier = (loss for _, clip in sources.values() for loss in clip.plan.losses)
         losses = (*earlier, *warn_of_truncation(prompt, field="prompt", family=family))
         return Clip(request.finished_video, replace(self._as_own(plan), losses=losses))
 
@@ -82,7 +82,7 @@ class Graph:
             raise PluginError(f"pipeline {self._request.pipeline} runs the stage {stage!r}, which no plugin of {self.model} has")
         use, declared = plugins.find_stage(stage)
         given = {name: getattr(self._request, name) for name in use.fields_model.model_fields} | fields
-        plan = with_stage(clip._plan, StageUse(use.name, declared, use.fields_model.model_validate(given), self.prompt, self.seed))
+        plan = with_stage(clip.plan, StageUse(use.name, declared, use.fields_model.model_validate(given), self.prompt, self.seed))
         return Clip(plan.shape or clip.shape, plan)
 
     def _as_own(self, plan: Plan) -> Plan:
@@ -97,7 +97,7 @@ class Graph:
 
 def plan_of(clip: Clip) -> Plan:
     """Return the plan that makes a clip."""
-    return replace(clip._plan, shape=clip.shape)
+    return replace(clip.plan, shape=clip.shape)
 
 
 def _request_fields(settings: Mapping[str, Any]) -> tuple[dict[str, Any], dict[Upload, tuple[str, Clip]]]:

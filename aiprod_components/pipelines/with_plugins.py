@@ -158,7 +158,7 @@ def _choice_fields(base: type[VideoRequest], plugins: Plugins) -> dict[str, Any]
         return Annotated[str, OneOf(names)], Field(info.default, description=info.description)
 
     def optional(names: tuple[str, ...], description: str) -> Any:
-        return Annotated[str, OneOf(names)] | None, Field(None, description=description)
+        return cast(Any, Annotated[str, OneOf(names)]) | None, Field(None, description=description)
 
     if issubclass(base, Native) and schedulers:
         return {"scheduler": optional(schedulers, "Noise schedule; by default the model's own.")}

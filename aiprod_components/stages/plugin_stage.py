@@ -12,6 +12,7 @@ from typing import Any, cast
 
 import av
 import torch
+from av.error import FFmpegError
 from torch import Tensor
 
 from aiprod_components.calls.plugin_stages import RunPluginStage
@@ -161,7 +162,7 @@ class FileStage(PluginStage):
         before = _read_file(source.data)
         try:
             after = _read_file(data)
-        except (av.FFmpegError, IndexError) as error:  # IndexError: it has no video stream
+        except (FFmpegError, IndexError) as error:  # IndexError: it has no video stream
             raise self._wrong("a file whose frames cannot be decoded", instead_of=source.media_type) from error
         if after.container != before.container:
             raise self._wrong(f"a file of the format {after.container}", instead_of=source.media_type)

@@ -82,7 +82,7 @@ def load_request(record: dict[str, Any], *, media: Callable[[str], bytes], famil
     of_plugins = _plugin_fields(record, family)
     classes = request_classes(family)
     name = record.get("pipeline")
-    if name not in classes:
+    if not isinstance(name, str) or name not in classes:
         raise UnknownModelError(f"pipeline {shown(name)} is unknown; the pipelines are {', '.join(classes)}", field="pipeline")
     # Three missing fields do not get the family's defaults. A job without `camera` was made without camera LoRAs, and
     # its extensions must be too. A job without `acceleration` is exact. `keep_sound` is stored only if it is true.
