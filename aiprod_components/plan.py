@@ -11,7 +11,7 @@ from dataclasses import dataclass, fields, is_dataclass, replace
 from functools import cache, cached_property
 from typing import Any, ClassVar, Generic, TypeVar
 
-from aiprod_components.values import Footage, FootageShape, LatentGrid, Loss, Upload, Video, VideoShape
+from aiprod_components.values import Footage, LatentGrid, Loss, Upload, Video, VideoShape, footage_shape
 
 T = TypeVar("T")
 
@@ -28,6 +28,8 @@ class Ref(Generic[T]):
 @dataclass(frozen=True)
 class AsFootage(Ref[Any]):
     """A reference to a video that an earlier step encodes. The call gets it as if it had been uploaded."""
+
+    has_audio: bool = False
 
 
 Input = Ref[T] | T  # an input of a call: a value, or a reference to the step that will compute it
@@ -100,7 +102,7 @@ class Plan:
     """A list of steps in dependency order. The last one without `is_aside` produces the video.
 
     `shape` is that video's shape, if a plugin decides it. Otherwise the request knows it.
-    `losses` say what a plugin's pipeline leaves unused of its input.
+    A plugin's pipeline also fills `prompts` with the texts that it gives to models, and `losses` with what these leave unused.
     """
 
     family: str
@@ -108,6 +110,7 @@ class Plan:
     grid: LatentGrid
     steps: tuple[Step, ...]
     shape: VideoShape | None = None
+    prompts: tuple[str, ...] = ()
     losses: tuple[Loss, ...] = ()
 
     @property
@@ -173,7 +176,7 @@ def begin_with(plan: Plan, first: Plan, *, name: str, instead_of: Upload) -> Pla
     def resolve(upload: Upload) -> object:
         if upload != instead_of:
             return upload
-        return AsFootage(name) if isinstance(upload, Footage) else Ref[Any](name)
+        return AsFootage(name, bool(upload.shape and upload.shape.sound_tracks)) if isinstance(upload, Footage) else Ref[Any](name)
 
     return replace(plan, steps=(*begun, *(replace(step, call=_map_parts(step.call, Upload, resolve)) for step in plan.steps)))
 
@@ -216,8 +219,7 @@ def fill(call: Call[T], results: Mapping[str, object]) -> Call[T]:
         result = results[ref.step]
         if not (isinstance(ref, AsFootage) and isinstance(result, Video)):
             return result
-        shape = result.shape
-        return Footage(result.data, FootageShape(shape.width, shape.height, shape.seconds, shape.frame_rate))
+        return Footage(result.data, footage_shape(result.shape, has_audio=ref.has_audio))
 
     return _map_parts(call, Ref, result_of)
 

@@ -156,6 +156,12 @@ class FootageShape:
         return int(self.seconds * exact_rate(frame_rate) + 1e-6) + 1
 
 
+def footage_shape(video: VideoShape, *, has_audio: bool) -> FootageShape:
+    """Describe a video that AIPROD encodes, without reading its file."""
+    audio = (video.seconds, 1, 2) if has_audio else (0.0, 0, 0)  # seconds, tracks and channels
+    return FootageShape(video.width, video.height, video.seconds, video.frame_rate, *audio)
+
+
 @dataclass(frozen=True, repr=False)
 class Footage(Upload):
     """An encoded video. `shape` is set once the file has been checked."""

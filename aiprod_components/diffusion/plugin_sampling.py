@@ -1,11 +1,12 @@
 """Run the samplers and guiders of plugins, and check what they return. A call names such a part as PLUGIN:NAME."""
 
-from typing import Any
+from typing import Any, cast
 
+import torch
 from torch import Tensor
 
 from aiprod_components.declarations import Sampler, load_code
-from aiprod_components.diffusion.samplers import SAMPLERS, STOCHASTIC, Point, Query, Step
+from aiprod_components.diffusion.samplers import SAMPLERS, STOCHASTIC, Memory, Point, Query, Step
 from aiprod_components.errors import PluginError
 from aiprod_components.plugins import blaming
 from aiprod_components.plugins.entry_points import find_sampler, load_plugin
@@ -35,6 +36,8 @@ def _checked_step(sampler: Sampler, title: str, x: Tensor, arguments: dict[str, 
                 if velocity is None or not isinstance(end.value, Point):
                     raise PluginError(f"{title} must yield a Query, and then return a Point") from None
                 _check_like(end.value.x, x, title)
+                if not isinstance(cast(object, end.value.memory), Memory | None):
+                    raise PluginError(f"{title} must remember a Memory, or None") from None
                 return end.value
             _check_like(query.x, x, title)
             velocity = yield query
@@ -55,6 +58,8 @@ def _check_like(returned: object, latents: Tensor, title: str) -> None:
     if not isinstance(returned, Tensor) or returned.shape != latents.shape:
         found = f"the shape {list(returned.shape)}" if isinstance(returned, Tensor) else f"a {type(returned).__name__}"
         raise PluginError(f"{title} gave {found} instead of latents {list(latents.shape)}")
+    if returned.dtype not in (latents.dtype, torch.float32):
+        raise PluginError(f"{title} gave latents of {returned.dtype} instead of {latents.dtype}")
 
 
 def _title(kind: str, name: str) -> str:

@@ -11,12 +11,12 @@ from pydantic import BaseModel
 
 from aiprod_components.errors import InvalidRequestError, PluginError
 from aiprod_components.families.base import Family
-from aiprod_components.pipelines.features.plugin_stages import StageUse, with_stage
+from aiprod_components.pipelines.features.plugin_stages import StageUse, find_encoding, steps_since_sampling, with_stage
 from aiprod_components.pipelines.request.mixins import AsMp4
 from aiprod_components.pipelines.request.prompt_warnings import warn_of_truncation
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.plan import OtherFamily, Plan, PlanBuilder, Step, begin_with
-from aiprod_components.values import Footage, FootageShape, InputImage, Upload, VideoShape
+from aiprod_components.values import Footage, InputImage, Upload, VideoShape, footage_shape
 
 # The type of `parse_request`. It is passed in, since the package that defines it imports this module.
 ParseRequest = Callable[..., VideoRequest]
@@ -67,13 +67,17 @@ class Graph:
         family = self._families[name]
         fields, sources = _request_fields(settings)
         fields = {"prompt": prompt, "seed": self.seed, **fields, **({"pipeline": pipeline} if pipeline else {})}
+        if of_plugin := next((name for use in family.plugins for name in use.fields_model.model_fields if name in settings), None):
+            problem = f"pipeline {self._request.pipeline} gives the plugin's field {of_plugin} to `generate`, which runs no stage"
+            raise PluginError(problem, hint="give it to `run`")
         request = self._parse_request(fields, family=family).fitted(family)
         plan = request.plan_without_plugin_stages(family)
         for upload, (setting, clip) in sources.items():
             plan = begin_with(plan, clip.plan, name=setting, instead_of=upload)
-        earlier = (loss for _, clip in sources.values() for loss in clip.plan.losses)
-        losses = (*earlier, *warn_of_truncation(prompt, field="prompt", family=family))
-        return Clip(request.finished_video, replace(self._as_own(plan), losses=losses))
+        earlier = [clip.plan for _, clip in sources.values()]
+        prompts = (*(text for each in earlier for text in each.prompts), *request.prompts)
+        losses = (*(loss for each in earlier for loss in each.losses), *warn_of_truncation(prompt, field="prompt", family=family))
+        return Clip(request.finished_video, replace(self._as_own(plan), prompts=prompts, losses=losses))
 
     def run(self, stage: str, clip: Clip, **fields: Any) -> Clip:
         """Let a plugin's stage change a clip, whatever its `when` says. `fields` replace those of the request."""
@@ -81,6 +85,8 @@ class Graph:
         if stage not in plugins.stage_names:
             raise PluginError(f"pipeline {self._request.pipeline} runs the stage {stage!r}, which no plugin of {self.model} has")
         use, declared = plugins.find_stage(stage)
+        if unknown := [name for name in fields if name not in use.fields_model.model_fields]:
+            raise PluginError(f"pipeline {self._request.pipeline} gives stage {stage} the field {unknown[0]}, which {use.name} lacks")
         given = {name: getattr(self._request, name) for name in use.fields_model.model_fields} | fields
         plan = with_stage(clip.plan, StageUse(use.name, declared, use.fields_model.model_validate(given), self.prompt, self.seed))
         return Clip(plan.shape or clip.shape, plan)
@@ -98,6 +104,24 @@ class Graph:
 def plan_of(clip: Clip) -> Plan:
     """Return the plan that makes a clip."""
     return replace(clip.plan, shape=clip.shape)
+
+
+def check_watermark(plan: Plan, families: Mapping[str, Family]) -> None:
+    """Raise PluginError if a video would lack the watermark of the request's model, or of the model that makes its frames.
+
+    Only the model whose stage encodes the file marks it.
+    """
+
+    def family_of(step: Step) -> str:
+        return plan.family if step.other is None else step.other.name
+
+    steps = steps_since_sampling(plan)
+    encoding = find_encoding(plan)
+    encoder = family_of(steps[-1] if encoding is None else encoding[0])
+    marked = [name for name in (plan.family, family_of(steps[-1])) if families[name].watermark is not None]
+    if marked and families[encoder].watermark is None:
+        problem = f"pipeline {plan.pipeline} would lose the watermark of {marked[0]}, since {encoder} encodes its video"
+        raise PluginError(problem, field="pipeline", hint=f"have the operator give {encoder} a watermark too")
 
 
 def _request_fields(settings: Mapping[str, Any]) -> tuple[dict[str, Any], dict[Upload, tuple[str, Clip]]]:
@@ -119,7 +143,9 @@ def _request_fields(settings: Mapping[str, Any]) -> tuple[dict[str, Any], dict[U
         fields["image"] = {"picture": image}
     if (clip := fields.pop("reference_video", None)) is not None:
         shape = clip.shape
-        footage = Footage(b"made for reference_video", FootageShape(shape.width, shape.height, shape.seconds, shape.frame_rate))
+        encoding = find_encoding(clip.plan)
+        has_audio = encoding is not None and encoding[1].sound is not None
+        footage = Footage(b"made for reference_video", footage_shape(shape, has_audio=has_audio))
         sources[footage] = "reference_video", clip
         fields = {"num_frames": shape.num_frames, "frame_rate": shape.frame_rate, **fields, "reference_video": {"footage": footage}}
     return fields, sources

@@ -11,14 +11,13 @@ from typing import Annotated, Any, ClassVar, Literal, Self, cast
 
 from pydantic import BaseModel, Field, create_model, model_validator
 
-from aiprod_components.calls import EVALUATIONS_PER_STEP, DecodeVideo
-from aiprod_components.calls.plugin_stages import RunPluginStage
+from aiprod_components.calls import EVALUATIONS_PER_STEP
 from aiprod_components.declarations import load_code
 from aiprod_components.diffusion.schedulers import SCHEDULERS
 from aiprod_components.errors import ConfigError, PluginError
 from aiprod_components.families.base import Family
-from aiprod_components.pipelines.composed import Clip, Composed, Graph, ParseRequest, plan_of
-from aiprod_components.pipelines.features.plugin_stages import StageUse, with_stage
+from aiprod_components.pipelines.composed import Clip, Composed, Graph, ParseRequest, check_watermark, plan_of
+from aiprod_components.pipelines.features.plugin_stages import StageUse, steps_since_sampling, with_stage
 from aiprod_components.pipelines.native import Native
 from aiprod_components.pipelines.optical_flow import OpticalFlow
 from aiprod_components.pipelines.request.field_errors import validated
@@ -27,6 +26,7 @@ from aiprod_components.pipelines.request.guided_request import GuidedRequest, no
 from aiprod_components.pipelines.request.video_request import VideoRequest, check_steps
 from aiprod_components.plan import Plan
 from aiprod_components.plugins import Plugins, PluginUse, blaming
+from aiprod_components.plugins.entry_points import storing_problem
 
 NO_FAMILIES: Mapping[str, Family] = {}  # an empty mapping, as a default argument
 CHOICES = ("pipeline", "scheduler", "sampler", "guider")  # the fields by which a request can choose a part of a plugin
@@ -42,7 +42,8 @@ class WithPlugins(VideoRequest, frozen=True):
     @model_validator(mode="after")
     def _run_plugin_validators(self) -> Self:
         for use in self._plugins:
-            self.fields_of(use)
+            if problem := storing_problem(self.fields_of(use)):
+                raise PluginError(f"plugin {use.name}: {problem}")
         return self
 
     def fields_of(self, use: PluginUse) -> BaseModel:
@@ -72,10 +73,12 @@ class WithPlugins(VideoRequest, frozen=True):
         """Plan the request, and add the stages that it wants. A plugin's pipeline may use the other served `families`."""
         plan = self._compose(family, families) if isinstance(self, Composed) else self.plan_without_plugin_stages(family)
         # A pipeline may have run a stage on its result already. Stages that it has run on an earlier clip still run here.
-        done = _stages_after_decoding(plan)
+        done = {step.call.stage for step in steps_since_sampling(plan)}
         for use in self._wanted_stages():
             if use.stage.name not in done:
                 plan = with_stage(plan, use)
+        if isinstance(self, Composed):
+            check_watermark(plan, {**families, family.name: family})
         return plan
 
     def plan_without_plugin_stages(self, family: Family) -> Plan:
@@ -108,17 +111,6 @@ class WithPlugins(VideoRequest, frozen=True):
     def unsupported_fields(cls, family: Family) -> Mapping[str, str]:
         absent = super().unsupported_fields(family)
         return {**absent, "scheduler": absent["sigmas"]} if "sigmas" in absent else absent
-
-
-def _stages_after_decoding(plan: Plan) -> set[str]:
-    """Return the stages that the plan's last clip passes through."""
-    calls = {step.name: step.call for step in plan.steps}
-    stages = set[str]()
-    call = calls[plan.output]
-    while isinstance(call, RunPluginStage | DecodeVideo):
-        stages.add(call.stage)
-        call = calls[cast(Any, call.source if isinstance(call, RunPluginStage) else call.clips[0]).step]
-    return stages
 
 
 @cache

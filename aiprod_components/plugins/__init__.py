@@ -91,6 +91,8 @@ def _with_replaced(value: Any, replacements: Mapping[str, object], *, place: str
 def _paths_in(value: Any, *, place: str) -> Iterator[tuple[str, Path]]:
     if isinstance(value, Path):
         yield place, value
+    elif isinstance(value, set | frozenset):
+        yield from ((f"{place}.{item}", item) for item in value if isinstance(item, Path))
     elif isinstance(value, dict | list | tuple):
         for key, item in value.items() if isinstance(value, dict) else enumerate(value):
             yield from _paths_in(item, place=f"{place}.{key}")

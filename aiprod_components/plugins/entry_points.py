@@ -12,6 +12,8 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import cast
 
+from pydantic import BaseModel, ValidationError
+
 from aiprod_components.declarations import LATENTS, PLUGIN_INPUTS, PLUGIN_POOL, Plugin, Sampler, Stage
 from aiprod_components.errors import ConfigError
 from aiprod_components.files.digests import digests_of_files
@@ -101,6 +103,21 @@ def _problems(plugin: Plugin) -> Iterator[str]:
             yield f"field {name} has no default; give it one, since requests need not know the plugin"
         if field.alias or field.validation_alias:
             yield f"field {name} has an alias; name the field as requests do"
+    if plugin.fields is not None and (problem := storing_problem(plugin.fields())):
+        yield problem
+
+
+def storing_problem(fields: BaseModel) -> str | None:
+    """Say why a plugin's fields would change on their way to its stage, or return None. They travel as JSON, and are validated again."""
+    try:
+        again = type(fields).model_validate_json(fields.model_dump_json(round_trip=True))
+        changed = [name for name, value in fields if getattr(again, name) != value]
+    except ValidationError as error:
+        changed = [".".join(map(str, error.errors()[0]["loc"]))]
+    if not changed:
+        return None
+    way_out = "its validators must leave their own results as they are, and it cannot be secret, excluded or infinite"
+    return f"field {changed[0]} changes when it is stored as JSON and read again; {way_out}"
 
 
 def _stage_problems(stage: Stage) -> Iterator[str]:
@@ -118,12 +135,15 @@ def _stage_problems(stage: Stage) -> Iterator[str]:
 
 def _digest(entry: EntryPoint, plugin: Plugin) -> str:
     modules = [entry.module, *(code if isinstance(code, str) else getattr(code, "__module__", "") for code in plugin.code)]
+    if (distribution := entry.dist) is not None:  # its other modules; an editable install lists them only in top_level.txt
+        modules += (distribution.read_text("top_level.txt") or "").split()
+        modules += [file.parts[0] for file in distribution.files or () if file.suffix == ".py" and not file.name.startswith("__editable")]
     packages = sorted({re.split("[.:]", module)[0] for module in modules} - {*sys.stdlib_module_names, ""})
     files = {name: file for package in packages for name, file in _files_of(package)}
     contents = dict(zip(files, digests_of_files(list(files.values())), strict=True))
     required = [re.split(r"[^\w.-]", line)[0] for line in (entry.dist and entry.dist.requires) or ()]
     versions = {name: _version_of(name) for name in required}
-    return hashlib.sha256(json.dumps([contents, versions], sort_keys=True).encode()).hexdigest()
+    return hashlib.sha256(json.dumps([contents, versions, entry.dist and entry.dist.version], sort_keys=True).encode()).hexdigest()
 
 
 def _files_of(package: str) -> Iterator[tuple[str, Path]]:

@@ -13,7 +13,7 @@ from aiprod_components.families.base import Family, listing_loras_once
 from aiprod_components.pipelines import SCHEDULE_FIELDS, with_defaults
 from aiprod_components.pipelines.features.first_frame import plan_video
 from aiprod_components.pipelines.request.derived import extend_request
-from aiprod_components.pipelines.request.storage import MEDIA, dump_request, load_request
+from aiprod_components.pipelines.request.storage import MEDIA, PLUGINS, dump_request, load_request
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.plan import describe
 from deployments.config.settings import ApiArgs
@@ -111,7 +111,10 @@ def _rebuild_request(job: Job, request: VideoRequest, family: Family) -> tuple[s
     """Return the path, the fields and the files of the request. No plain one has the chunks of an extension."""
     if not job.record.get("extends"):
         files = {place: KINDS[kind] for place, kind, _ in _uploads(job.record)}
-        fields = _client_fields(_without_defaults(request, family))
+        needed = _without_defaults(request, family)
+        of_plugins = request.model_dump(mode="json", include={name for use in family.plugins for name in use.fields_model.model_fields})
+        fields = _client_fields({name: value for name, value in needed.items() if name not in of_plugins})
+        fields |= {name: value for name, value in of_plugins.items() if name in needed}
         return "/v1/videos", {"model": f"{job.family}/{job.pipeline}", **fields, **inherited_options(job)}, files
     if job.extended_from is None:
         return f"/v1/videos/{job.id}/remix", {"prompt": request.prompt}, {}
@@ -165,6 +168,8 @@ def _settings_of(row: Fields) -> Fields:
 def _uploads(record: Fields) -> Iterator[tuple[str, str, str]]:
     """Yield the name in a body, the kind and the digest of each file."""
     for name, value in record.items():
+        if name == PLUGINS:
+            continue
         places: Fields = {RENAMED.get(name, name): value}
         if isinstance(value, list):
             places = {f"{name}_{index}": row for index, row in enumerate(cast("list[Any]", value))}

@@ -6,9 +6,7 @@ used. The checks themselves run every time.
 
 from dataclasses import replace
 
-from aiprod_components.calls import EncodePrompt, EnhancePrompt
 from aiprod_components.calls.checks import CheckFrames, CheckRequest
-from aiprod_components.pipelines.composed import Composed
 from aiprod_components.pipelines.features.plugin_stages import npy_shape
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.plan import Plan, Ref, Step, parts_of
@@ -28,12 +26,7 @@ def with_moderation_checks(plan: Plan, request: VideoRequest, *, of_text: bool, 
     A step with `is_aside` must run although the final video does not need its result. The checks are such steps.
     In the original plan, such steps make the parts of a stream.
     """
-    # A plugin's pipeline may write prompts of its own, from its request fields.
-    written = [
-        step.call.prompt for step in plan.steps if isinstance(request, Composed) and isinstance(step.call, EncodePrompt | EnhancePrompt)
-    ]
-    texts = (*request.prompts, *(prompt for prompt in written if isinstance(prompt, str)))
-    prompts = tuple(dict.fromkeys(texts)) if of_text else ()  # without duplicates
+    prompts = tuple(dict.fromkeys((*request.prompts, *plan.prompts))) if of_text else ()  # without duplicates
     all_uploads = (part for step in plan.steps for part in parts_of(step.call) if isinstance(part, InputImage | Footage))
     uploads = tuple(dict.fromkeys(all_uploads)) if of_images else ()
     steps: list[Step] = []

@@ -51,7 +51,7 @@ class StageUse:
             is_valid = all(isinstance(count, int) and count > 0 for count in counts) and video.frame_rate > 0
         if not is_valid:
             raise PluginError(f"`shape` of {self.title} is {video}", hint="it must have whole frames and pixels, and a frame rate above 0")
-        fields = self.fields.model_dump_json()
+        fields = self.fields.model_dump_json(round_trip=True)
         return RunPluginStage(stage.name, stage.takes, stage.cost, source, given, video, fields, self.prompt, self.seed)
 
 
@@ -91,6 +91,24 @@ def npy_shape(call: Call[Any]) -> VideoShape | None:
     """Return the shape of a call's result if that is an npy file, else None."""
     encoding = call.encoding if isinstance(call, RunPluginStage) else call
     return encoding.video if isinstance(encoding, DecodeVideo) and encoding.container == NPY else None
+
+
+def steps_since_sampling(plan: Plan) -> list[Step]:
+    """Return the steps that make the plan's result from its last latents, the last step first. They end with the sampling step."""
+    steps = {step.name: step for step in plan.steps}
+    found = [steps[plan.output]]
+    while isinstance(call := found[-1].call, RunPluginStage | DecodeVideo):
+        found.append(steps[cast("Ref[Any]", call.source if isinstance(call, RunPluginStage) else call.clips[0]).step])
+    return found
+
+
+def find_encoding(plan: Plan) -> tuple[Step, DecodeVideo] | None:
+    """Return the step that watermarks and encodes the plan's result, and how it encodes. None: another server does."""
+    for step in steps_since_sampling(plan):
+        encoding = step.call.encoding if isinstance(step.call, RunPluginStage) else step.call
+        if isinstance(encoding, DecodeVideo):
+            return step, encoding
+    return None
 
 
 def _shape_of(call: Call[Any]) -> VideoShape:

@@ -75,6 +75,8 @@ def explain(
         items = first["input"]
         return InvalidRequestError(f"{field} must have at most {maximum} items, got {len(items)}; leave some out", field=field)
     message = first["msg"].removeprefix("Value error, ")
+    if not field and first["type"] == "value_error":  # of a validator for several fields
+        return InvalidRequestError(message)
     return InvalidRequestError(f"{field}: {message}, got {shown(first['input'])}", field=field)
 
 

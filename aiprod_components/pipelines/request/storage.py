@@ -58,7 +58,8 @@ def _with_plugins_apart(record: dict[str, Any], request: WithPlugins) -> dict[st
     """Move the plugins' fields under the key PLUGINS. A request that uses no plugin is stored as if the model had none."""
     built_in = request.fields_without_plugins()
     own = {name: value for name, value in record.items() if name in built_in or (name in CHOICES and value is not None)}
-    used = {use.name: request.fields_of(use).model_dump_json() for use in request.used_plugins()}
+    # Without defaults, so that a job outlives a field that it has not set, if an upgrade of the plugin removes that.
+    used = {use.name: request.fields_of(use).model_dump_json(round_trip=True, exclude_defaults=True) for use in request.used_plugins()}
     return own | ({PLUGINS: used} if used else {})
 
 

@@ -13,6 +13,7 @@ from aiprod_components.pipelines.features.first_frame import plan_video
 from aiprod_components.pipelines.request.derived import extend_request, remix_request
 from aiprod_components.pipelines.request.field_errors import Model, validated
 from aiprod_components.pipelines.request.nearest_sizes import nearest
+from aiprod_components.pipelines.request.storage import PLUGINS
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.values import NPY
 from deployments.jobs.records import Job
@@ -140,6 +141,8 @@ class DerivedRequests:
             raise InvalidRequestError(f"video {source.id} is an npy file; make it as mp4 with the same seed, and edit that", field="video")
         # Length and rate as they were asked for: at a doubled rate the model might not make as many.
         own = {"size": requested["size"], "num_frames": source.record["num_frames"], "fps": source.record["frame_rate"]}
+        if PLUGINS in source.record and not source.is_draft:  # a plugin's stage may have enlarged the video, and would do so again
+            own["size"] = f"{source.record['width']}x{source.record['height']}"
         inherited = {name: own[name] for name, others in INHERITED.items() if body.fields.keys().isdisjoint(others)}
         defaults = {"model": source.family, **inherited, **inherited_options(source)}
         if not body.is_json:

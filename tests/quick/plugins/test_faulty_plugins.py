@@ -75,6 +75,7 @@ def test_a_stage_on_the_file_may_change_frames_only_without_a_watermark(site):
         ("samplers={'odd': Sampler(lambda x, **_: x)}", {"sampler": "odd"}, "sampler odd of plugin acme failed with AttributeError"),
         ("samplers={'odd': Sampler(lambda x, sigma, **_: ((x, sigma) for _ in range(9)))}", {"sampler": "odd"}, "more than its 1"),
         ("samplers={'odd': Sampler(lambda x, sigma, **_: ((x, sigma) for _ in range(1)))}", {"sampler": "odd"}, "return a Point"),
+        ("guiders={'odd': lambda one, other, **_: one.double()}", {"guider": "odd"}, "gave latents of torch.float64"),
         ("guiders={'odd': lambda one, other, **_: one[0]}", {"guider": "odd"}, "guider odd of plugin acme gave the shape"),
         ("stages=[Stage('odd', Bare, takes='frames', when=lambda fields: fields.x)]", {}, "`when` of stage odd of plugin acme failed"),
         ("stages=[Stage('odd', Bare, takes='frames', shape=lambda video, _: replace(video, width=1.5))]", {}, "whole frames and pixels"),
@@ -101,6 +102,7 @@ def test_other_faulty_parts_fail_by_their_names(site, declared, more, said):
         ("class F(BaseModel):\n x: int\nplugin = Plugin(fields=F)", "field x has no default"),
         ("class F(BaseModel):\n upscale: int = 1\nplugin = Plugin(fields=F)", "has a field upscale already; call it acme_upscale"),
         ("class F(BaseModel):\n priority: int = 1\nplugin = Plugin(fields=F)", "the API has a field priority already"),
+        ("class F(BaseModel):\n until: float = float('inf')\nplugin = Plugin(fields=F)", "field until changes when it is stored"),
         ("class O(BaseModel):\n weights: Path\nplugin = Plugin(options=O)", "option weights of plugin acme: Field required"),
     ],
 )
@@ -126,3 +128,17 @@ def test_two_plugins_cannot_add_the_same_part(site):
     site.add("other", stage("file", "return value"))
     with pytest.raises(ConfigError, match="plugins acme and other both add the stage odd"):
         make(site, stage("file", "return value"), plugins=["acme", "other"])
+
+
+def test_a_validator_that_changes_its_own_result_is_refused_rather_than_applied_twice(site):
+    source = """
+    from pydantic import field_validator
+    class Fields(BaseModel):
+        percent: float = 0
+        @field_validator("percent")
+        def as_fraction(cls, value):
+            return value / 100
+    plugin = Plugin(fields=Fields)
+    """
+    with pytest.raises(PluginError, match="field percent changes when it is stored"):
+        make(site, source, more={"percent": 50})

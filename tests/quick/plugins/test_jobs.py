@@ -147,3 +147,39 @@ def test_a_job_waits_for_a_plugin_that_is_missing_after_a_restart(site, tmp_path
     assert job.attempt >= 1  # it was tried first
     assert job.completed_at is None
     assert started(tmp_path, plugins).run(waiting)["stages"][-1]["stage"] == "shift"
+
+
+RICH = """
+from enum import Enum
+class Look(Enum):
+    WARM = "warm"
+    COLD = "cold"
+class Fields(BaseModel):
+    look: Look = Look.WARM
+    volumes: dict[str, float] = {{}}
+    {more}
+class Twice(Bare):
+    def run(self, frames, call):
+        yield from (piece.repeat(1, 2, 2, 1) for piece in frames)
+doubled = lambda video, _: replace(video, width=2 * video.width, height=2 * video.height)
+plugin = Plugin(fields=Fields, stages=[Stage("twice", Twice, takes="frames", shape=doubled)])
+"""
+
+
+def test_a_job_outlives_a_field_that_it_has_not_set_and_shows_those_that_it_has(site, tmp_path):
+    own = {"look": "cold", "volumes": {"sound": 0.5}}
+    site.add("sound", RICH.format(more="old: int = 0"))
+    waiting = started(tmp_path, ["sound"]).post("", SHORT | own)
+    site.add("sound", RICH.format(more=""))
+    upgraded = started(tmp_path, ["sound"])
+    assert upgraded.run(waiting)["status"] == "completed"
+    stored = upgraded.client.get(f"/v1/videos/{waiting['id']}/request").json()
+    assert {name: stored["fields"][name] for name in own} == own
+    assert stored["files"] == {}
+
+
+def test_an_edit_of_an_enlarged_video_has_the_same_size(site, tmp_path):
+    site.add("acme", RICH.format(more=""))
+    server = started(tmp_path, ["acme"])
+    video = server.make(SHORT | {"size": "64x64", "num_frames": 9})
+    assert server.post("/edits", {"video": {"id": video["id"]}, "prompt": "a blue ball"})["size"] == video["size"] == "128x128"

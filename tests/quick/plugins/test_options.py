@@ -32,3 +32,18 @@ def test_a_folder_counts_by_its_content_wherever_it_lies(site, tmp_path):
     assert fingerprint(moved) == fingerprint(first)
     (moved / "a.pt").write_text("other")
     assert fingerprint(moved) != fingerprint(first)
+
+
+def test_the_fingerprint_covers_a_set_of_files_and_the_packages_other_modules(site, tmp_path):
+    def fingerprint():
+        site.add("acme", "class Options(BaseModel):\n files: set[Path]\nplugin = Plugin(options=Options)")
+        (site.folder / "plugin_acme-1.0.dist-info/top_level.txt").write_text("acme_helper\nplugin_acme\n")
+        return make_family("miniature", plugins={"acme": {"files": [str(tmp_path / "a.pt")]}}).fingerprint
+
+    (tmp_path / "a.pt").write_text("one")
+    (site.folder / "acme_helper.py").write_text("AMOUNT = 1")
+    first = fingerprint()
+    (tmp_path / "a.pt").write_text("other")
+    second = fingerprint()
+    (site.folder / "acme_helper.py").write_text("AMOUNT = 22")
+    assert len({first, second, fingerprint()}) == 3

@@ -2,6 +2,7 @@
 
 import io
 
+import av
 import numpy as np
 import pytest
 from PIL import Image
@@ -32,10 +33,17 @@ def twice(graph):
 def redrawn(graph):
     sketch = graph.generate("miniature/ti2vid_one_stage", graph.prompt, num_frames=9, **SMALL)
     return graph.generate("miniature/ic_lora", graph.prompt, reference_video=sketch, control="detail", size="64x64")
+def retaken(graph):
+    clip = graph.generate("miniature/ti2vid_one_stage", graph.prompt, num_frames=17, size="64x64", num_inference_steps=2)
+    return graph.generate("miniature/retake", graph.prompt, reference_video=clip, from_seconds=0.5, to_seconds=1, size="64x64")
+def misspelt(graph):
+    return graph.run("brighten", graph.generate("miniature", graph.prompt), amont=2)
+def misplaced(graph):
+    return graph.generate("miniature", graph.prompt, amount=2)
 plugin = Plugin(
     fields=Fields,
     stages=[Stage("brighten", Brighten, takes="frames", when=lambda fields: fields.amount > 0)],
-    pipelines=[Pipeline(each.__name__, each) for each in (animated, by_other, twice, redrawn)],
+    pipelines=[Pipeline(each.__name__, each) for each in (animated, by_other, twice, redrawn, retaken, misspelt, misplaced)],
 )
 """
 
@@ -43,9 +51,36 @@ plugin = Plugin(
 @pytest.fixture
 def read(site):
     site.add("acme", SOURCE)
-    families = {name: make_family(name, weights=str(SHIPPED_WEIGHTS), plugins=["acme"]) for name in ("miniature", "other")}
-    reader = RequestReader(families)
-    return lambda pipeline, **fields: reader.read(Body({"model": f"miniature/{pipeline}", "prompt": "a red ball", **fields}, is_json=True))
+
+    def read(pipeline, *, marked=(), **fields):
+        families = {
+            name: make_family(name, weights=str(SHIPPED_WEIGHTS), plugins=["acme"], watermark="visible" if name in marked else None)
+            for name in ("miniature", "other")
+        }
+        return RequestReader(families).read(Body({"model": f"miniature/{pipeline}", "prompt": "a red ball", **fields}, is_json=True))
+
+    return read
+
+
+@pytest.mark.parametrize(("marked", "amount"), [("miniature", 0), ("other", 1)])
+def test_no_request_loses_a_watermark_between_two_models(read, marked, amount):
+    with pytest.raises(InvalidRequestError, match=f"would lose the watermark of {marked}"):
+        read("by_other", marked=[marked], amount=amount)
+    assert read("by_other", marked=["miniature", "other"], amount=amount).plan.other_families == ["other"]
+
+
+@pytest.mark.parametrize(("pipeline", "said"), [("misspelt", "the field amont, which acme lacks"), ("misplaced", "give it to `run`")])
+def test_a_field_that_would_be_ignored_is_refused(read, pipeline, said):
+    with pytest.raises(InvalidRequestError, match=said):
+        read(pipeline)
+
+
+def test_a_clip_as_a_reference_brings_its_audio(site):
+    site.add("acme", SOURCE)
+    with VideoGenerator("miniature", plugins=["acme"], device="cpu") as generator:
+        video = generator.generate("a red ball", VideoSettings(pipeline="retaken", seed=1))
+    with av.open(io.BytesIO(video.data)) as file:
+        assert len(file.streams.audio) == 1
 
 
 def test_each_step_goes_to_its_own_model_and_only_the_last_clip_passes_through_the_stages(read):
