@@ -7,7 +7,7 @@ name. None of these classes is in `deployments`, since the caller may have a pac
 import asyncio
 import io
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 
@@ -144,10 +144,19 @@ def _check_arguments(prompt: object, settings: object) -> None:
 
 
 def _media_of(settings: VideoSettings) -> dict[str, Iterable[object]]:
-    """Return the files of each setting that has any."""
+    """Return the files of each setting that has any. Raises InvalidRequestError for a list of a wrong type."""
     single = {name: [getattr(settings, name)] for name in FILES}
-    lists = {name: as_list(getattr(settings, name) or ()) for name in FILE_LISTS}
-    return {**single, **lists, "keyframes": [getattr(keyframe, "picture", keyframe) for keyframe in settings.keyframes or ()]}
+    lists = {name: _items_of(settings, name) for name in FILE_LISTS}
+    return {**single, **lists, "keyframes": [getattr(keyframe, "picture", keyframe) for keyframe in _items_of(settings, "keyframes")]}
+
+
+def _items_of(settings: VideoSettings, name: str) -> Sequence[object]:
+    """Return the items of a setting that is a list. An iterator is refused, since checking its files would use them up."""
+    value = getattr(settings, name)
+    items: Sequence[object] = () if value is None else as_list(value)
+    if not isinstance(items, list | tuple):
+        raise InvalidRequestError.about(name, f"must be a list or a tuple, got {type(value).__name__}", hint="pass list(…)")
+    return items
 
 
 def _body_of(prompt: str, settings: VideoSettings) -> Body:

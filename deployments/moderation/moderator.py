@@ -141,7 +141,8 @@ class Moderator(UnhealthyAfterShutdown):
         if npy_frame_rate is None:
             samples = sample_generated(data, media_type, per_second=self._frames_per_second)
         else:
-            samples = sample_npy(data, frame_rate=npy_frame_rate, per_second=self._frames_per_second)
+            samples = list(sample_npy(data, frame_rate=npy_frame_rate, per_second=self._frames_per_second))
+            del data  # up to 1 GB, which would stay in RAM while the samples wait for the scorer
         for at, image in samples:
             yield f"the frame at {at:.1f} s", image
 

@@ -34,9 +34,15 @@ export function milestoneOf(video) {
   return quarter ? `${words(stage)}, step ${Math.round((quarter * total) / 4)} of ${total}` : words(stage);
 }
 
-/** The file of a finished video, once there is a `variant`. It is released when the video is left. */
+const NPY_TYPE = "application/x-npy";
+const EXTENSIONS = { "audio/mp4": "m4a", [NPY_TYPE]: "npy" }; // where the ending is not the media type's second half
+
+/** Whether a finished video's file has raw frames: up to 1 GB that no browser plays. */
+const isRaw = video => video.media_type === NPY_TYPE;
+
+/** The file of a finished video, once there is a `variant`, unless it has raw frames. It is released when the video is left. */
 export function useMedia(video, variant) {
-  const there = variant && video.status === "completed" && (variant === "video" || !isSound(video));
+  const there = variant && video.status === "completed" && (variant === "video" ? !isRaw(video) : !isSound(video));
   const fetched = signal => (there ? media(video.id, variant, signal) : undefined);
   const result = useResult(fetched, [video.id, video.status, variant]);
   useEffect(() => () => result.value && URL.revokeObjectURL(result.value.url), [result.value]);
@@ -98,6 +104,7 @@ export function Screen({ video, preview, content: { value, error } }) {
       <video controls loop muted playsinline autoplay=${!reducesMotion()} src=${value.url} poster=${poster} aria-label=${video.prompt}
         onError=${() => isLive(video) || giveUp(value.url)}></video>`;
   }
+  if (isRaw(video)) return html`<p class="word">These are raw frames, which a browser cannot play. Download them.</p>`;
   if (preview && isLive(video)) return html`<img class="preview" src=${preview} alt="Preview of the video so far" />`;
   const kind = isSound(video) ? "audio" : "video";
   const texts = { queued: stateOf(video), completed: `Fetching the ${kind}…`, cancelled: "Cancelled", failed: `No ${kind}` };
@@ -121,6 +128,13 @@ function Progress({ video }) {
     </div>`;
 }
 
+/** Fetch a video's file, and have the browser save it. */
+async function save(video) {
+  const { url, type } = await media(video.id, "video");
+  Object.assign(document.createElement("a"), { href: url, download: fileName(video, type) }).click();
+  URL.revokeObjectURL(url);
+}
+
 function Actions({ video, content, offered, panel, setPanel, act, share }) {
   const download = () => html`
     <a class="button ${video.draft ? "" : "primary"}" href=${content.url} download=${fileName(video, content.type)}><${Icon} name="down" />Download</a>`;
@@ -133,12 +147,13 @@ function Actions({ video, content, offered, panel, setPanel, act, share }) {
       ${isLive(video) && html`<${ActButton} icon="close" act=${() => act("cancel", video)}>Cancel<//>`}
       <${Finish} video=${video} act=${act} />
       ${content && download()}
+      ${isRaw(video) && html`<${ActButton} icon="down" class="primary" act=${() => save(video)}>Download<//>`}
       ${["remix", "extend"].filter(name => offered[name]).map(name => next(name))}
       ${content && !isSound(video) && html`
         <${ActButton} icon="picture" title="Use the frame that is shown as first frame" act=${() => act("frame", video)}>Use frame<//>`}
       <${ActButton} icon="again" aria-label="Reuse settings" act=${() => act("rerun", video)}>Reuse<//>
       ${offered.link && next("link", "Signed link")}
-      ${content && html`<${Button} icon="copy" class="quiet" onClick=${share}>Copy link<//>`}
+      ${(content || isRaw(video)) && html`<${Button} icon="copy" class="quiet" onClick=${share}>Copy link<//>`}
       ${!isLive(video) && html`<${Button} icon="trash" class="quiet" onClick=${() => act("remove", video)}>Delete<//>`}
     </div>`;
 }
@@ -223,5 +238,5 @@ export function List({ facts }) {
 
 function fileName({ prompt, id }, type) {
   const slug = prompt.toLowerCase().replace(/[^\p{L}\p{N}]+/gu, "-").slice(0, 40).replace(/^-|-$/g, "");
-  return `${slug || "video"}-${shortId(id).split("_")[1]}.${type === "audio/mp4" ? "m4a" : type.split("/")[1]?.split(";")[0] || "mp4"}`;
+  return `${slug || "video"}-${shortId(id).split("_")[1]}.${EXTENSIONS[type] || type.split("/")[1]?.split(";")[0] || "mp4"}`;
 }

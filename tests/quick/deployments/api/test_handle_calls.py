@@ -101,6 +101,13 @@ def test_the_server_opens_no_path_of_a_caller(tmp_path, field):
     assert error.field == field and "read_bytes" in error.message
 
 
+@pytest.mark.parametrize("field", ["reference_images", "keyframes"])
+def test_files_in_an_iterator_are_refused_and_not_dropped(server, field):
+    files = iter([Keyframe(picture(), 0) if field == "keyframes" else picture()])
+    error = refusal(server.api, settings=replace(SHORT, **{field: files}))
+    assert error.field == field and "a list or a tuple" in error.message
+
+
 def test_a_bug_reaches_the_caller_without_its_details(tmp_path, monkeypatch):
     monkeypatch.setattr("deployments.service.videos.VideoService.create", lambda *_, **__: {}["secret"])
     error = refusal(make_api(tmp_path))

@@ -5,23 +5,28 @@ import json
 import math
 import sys
 import threading
+import tracemalloc
 
+import numpy as np
 import pytest
 import torch
 from PIL import Image
 
-from aiprod_components.calls.checks import CheckRequest
+from aiprod_components.calls.checks import CheckFrames, CheckRequest
 from aiprod_components.errors import ModeratorBusyError, ModeratorError, UnsupportedOptionError
+from aiprod_components.media.output.npy import encode_npy
 from aiprod_components.models import classifier
+from aiprod_components.values import NPY_TYPE
 from deployments.config.moderation import ScorerArgs
 from deployments.config.settings import ApiArgs
 from deployments.failures import requested_pause
 from deployments.jobs.records import Claim
-from deployments.messages.orders import ForJob, Order
+from deployments.messages.orders import ForJob, Order, Published
 from deployments.moderation import scorers
 from deployments.moderation.moderator import Moderator
 from deployments.moderation.scorers import refused_together
 from deployments.scheduling.job_priority import JobClass, JobPriority
+from deployments.storage.artifacts import ArtifactStore, file_key
 from tests.support.deployments.moderation.stand_in import verdict
 from tests.support.published import published
 
@@ -173,6 +178,22 @@ def test_a_check_with_more_items_than_the_rate_limit_goes_on_where_it_was(tmp_pa
 
     moderator.on_text = lambda text: verdict(text) if len(moderator.items) % 3 else (429, b"{}")
     assert (asyncio.run(run())["checked"], moderator.items) == (3, list("abcc"))
+
+
+def test_a_file_of_raw_frames_is_not_held_while_its_samples_are_scored(tmp_path, moderator):
+    args = ApiArgs(families=[{"name": "miniature"}], data=str(tmp_path), moderation=moderator.settings())
+    data = encode_npy([np.zeros((4000, 64, 64, 3), np.uint8)])
+    ArtifactStore(args.artifacts_url).put(file_key("videos/raw", "video"), data)
+    call = CheckFrames(Published("videos/raw", {"video": (NPY_TYPE, len(data))}, ""), npy_frame_rate=4000.0)
+    replica = Moderator(args)
+    in_use = []
+    moderator.on_image = lambda image: in_use.append(tracemalloc.get_traced_memory()[0]) or verdict(image)
+    tracemalloc.start()
+    try:
+        asyncio.run(replica.run(Order("check_frames", call, None)))
+    finally:
+        tracemalloc.stop()
+    assert in_use and max(in_use) < len(data) / 2
 
 
 def test_an_account_without_credit_is_no_rate_limit(tmp_path, moderator):
