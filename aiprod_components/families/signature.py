@@ -44,6 +44,7 @@ class Signature:
     - `settings`: those that become request fields of their own.
     - `common`: the names of those that every request fills, such as `prompt`, `height` and `generator`.
     - `length`, `rate`: those for the number of frames and for the frame rate, if it has any.
+    - `unfilled_media`: the names of those for images or videos that no field fills.
     """
 
     title: str
@@ -52,6 +53,7 @@ class Signature:
     common: tuple[str, ...] = ()
     length: Parameter | None = None
     rate: Parameter | None = None
+    unfilled_media: tuple[str, ...] = ()
 
     def filled_by(self, field: str) -> list[MediaParameter]:
         """Return the parameters that a media field fills. The items of `reference_videos` fill one each."""

@@ -54,7 +54,7 @@ def request_classes(family: Family | None) -> Mapping[str, type[VideoRequest]]:
     if family is None:
         return PIPELINES
     signature = family.signature
-    classes = PIPELINES if signature is None else PIPELINES | {"native": derive_generic(signature, family.limits)}
+    classes = PIPELINES if signature is None else PIPELINES | {"native": derive_generic(signature, family.limits, family.grid)}
     return derive_classes(tuple(classes.values()), family.plugins.names, parse_request) if family.plugins else classes
 
 

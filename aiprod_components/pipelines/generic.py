@@ -5,12 +5,13 @@ The plan calls that pipeline as it is. Each such model gets a subclass of `Gener
 
 import json
 import math
+import re
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
-from functools import cache
+from functools import cache, partial
 from typing import Annotated, Any, ClassVar, Literal, cast
 
-from pydantic import Field, create_model
+from pydantic import AfterValidator, Field, create_model
 
 from aiprod_components.calls import TYPICAL_SAMPLER_STEPS, DecodeVideo
 from aiprod_components.calls.decoding import WriteFrames
@@ -27,10 +28,13 @@ from aiprod_components.pipelines.request.mixins import AsMp4, FromImage, Prompte
 from aiprod_components.pipelines.request.source_clip import check_clip_length, max_frames_from_clip
 from aiprod_components.pipelines.request.video_request import MediaByField, check_text
 from aiprod_components.plan import PlanBuilder
-from aiprod_components.values import Footage, InputAudio, Loss, VideoShape
+from aiprod_components.values import Footage, InputAudio, LatentGrid, Loss, VideoShape
 
 MAX_NUMBER = 100_000  # bounds a whole number of unknown meaning, since it may size a tensor or a loop
+MAX_LISTED_NUMBER = 1000  # bounds one in a list; schedulers have this many timesteps
 MAX_ITEMS = 200  # of a list
+MAX_TILES = 64  # along one side
+LATENT_LENGTHS = ("history_sizes", "chunk_partition")  # lists of numbers of latent frames, which add up
 # A parameter with one of these names gets the field PREFIX + NAME, because the name means something else in a request.
 API_NAMES = (
     *("model", "size", "seconds", "duration", "resolution", "aspect_ratio", "quality", "style", "strict"),
@@ -195,7 +199,28 @@ def _default_of(parameter: Parameter) -> Any:
     return None if parameter.is_inherited else parameter.default
 
 
-def _bounds_of(parameter: Parameter, limits: Limits) -> dict[str, Any]:
+def _max_number(parameter: Parameter, limits: Limits, max_latent_frames: int) -> int:
+    """Return the largest whole number that a parameter takes, judged by its name. Its default is always allowed."""
+    by_name = {
+        r"latent_(\w+_)?(frame|window)": max_latent_frames,
+        r"frame": limits.max_frames,
+        r"(^|_)steps?$": limits.max_steps,
+        r"_tiles$": MAX_TILES,
+        r"(original|target)_size|coords": limits.max_side,
+    }
+    otherwise = MAX_LISTED_NUMBER if parameter.is_list else MAX_NUMBER
+    maximum = next((limit for pattern, limit in by_name.items() if re.search(pattern, parameter.name)), otherwise)
+    defaults = parameter.default if isinstance(parameter.default, tuple) else (parameter.default,)
+    return max([maximum, *(abs(each) for each in defaults if isinstance(each, int))])
+
+
+def _check_total(lengths: tuple[int, ...], *, maximum: int) -> tuple[int, ...]:
+    if sum(lengths) > maximum:
+        raise ValueError(f"must add up to at most {maximum} latent frames")
+    return lengths
+
+
+def _bounds_of(parameter: Parameter, limits: Limits, max_latent_frames: int) -> dict[str, Any]:
     """Return the range of a parameter's values, judged by its type and name."""
     if parameter.kind == "float":
         return {"allow_inf_nan": False}
@@ -203,17 +228,20 @@ def _bounds_of(parameter: Parameter, limits: Limits) -> dict[str, Any]:
         return {}
     if "inference_steps" in parameter.name:
         return {"ge": 1, "le": limits.max_steps}
-    maximum = limits.max_frames if "frame" in parameter.name else MAX_NUMBER
-    maximum = max(maximum, abs(parameter.default)) if isinstance(parameter.default, int) else maximum
+    if parameter.name in LATENT_LENGTHS:
+        return {"ge": 0, "le": max_latent_frames}
+    maximum = _max_number(parameter, limits, max_latent_frames)
     return {"ge": -maximum, "le": maximum}
 
 
-def _as_field(parameter: Parameter, limits: Limits) -> tuple[Any, Any]:
+def _as_field(parameter: Parameter, limits: Limits, max_latent_frames: int) -> tuple[Any, Any]:
     """Return the type and the pydantic field of a parameter."""
     item = cast(Any, Literal)[parameter.choices] if parameter.choices else TYPES[parameter.kind]
-    kind: Any = Annotated[item, Field(**_bounds_of(parameter, limits))]
+    kind: Any = Annotated[item, Field(**_bounds_of(parameter, limits, max_latent_frames))]
     if parameter.is_list:
         kind = Annotated[tuple[kind, ...], Field(max_length=MAX_ITEMS)]
+        if parameter.name in LATENT_LENGTHS and parameter.kind == "int":
+            kind = Annotated[kind, AfterValidator(partial(_check_total, maximum=max_latent_frames))]
     description = parameter.description or f"The pipeline's argument `{parameter.name}`."
     if parameter.is_required:
         return kind, Field(description=description)
@@ -222,9 +250,9 @@ def _as_field(parameter: Parameter, limits: Limits) -> tuple[Any, Any]:
 
 
 @cache
-def derive_generic(signature: Signature, limits: Limits) -> type[Generic]:
+def derive_generic(signature: Signature, limits: Limits, grid: LatentGrid) -> type[Generic]:
     """Return the request class for a pipeline with this signature."""
-    fields: dict[str, Any] = {field_of(each): _as_field(each, limits) for each in signature.settings}
+    fields: dict[str, Any] = {field_of(each): _as_field(each, limits, limits.max_frames // grid.time) for each in signature.settings}
     if "prompt" not in signature.common:
         fields["prompt"] = str, Field("", description="This model reads no prompt.")
     doc = f"A video as {signature.title} makes it."

@@ -388,6 +388,8 @@ def _kind_of(index: Config, folder: Path) -> ModelKind:
     if (kind := find_kind(folder, index)) is not None:
         return kind
     name = index.get("_class_name")
+    if not isinstance(name, str | list):
+        raise CheckpointError(f"{folder / INDEX} names no pipeline in _class_name", hint=repair_hint(folder / INDEX))
     if not isinstance(name, str):
         raise CheckpointError(f"{folder / INDEX} names code of its own ({name}), which is never run; name a folder of a known pipeline")
     raise CheckpointError(

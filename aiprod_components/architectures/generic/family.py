@@ -178,6 +178,8 @@ def _describe_path(described: Description) -> str:
     inside = ["encodes prompts"] * (has_text and not described.text_encoders) + ["decodes frames"] * (described.decoding is None)
     lacks = "without previews, drafts, batching, step skipping, several GPUs for one video, or checkpoints while it samples"
     also = f", and its denoiser also {' and '.join(inside)}" if inside else ""
+    if unfilled := described.signature.unfilled_media:
+        also += f"; no field sends its {', '.join(unfilled)}"
     return f"{described.signature.title} is not tuned, so it takes the generic path: it runs {lacks}{also} (docs/models/any-pipeline.md)"
 
 

@@ -13,7 +13,7 @@ from aiprod_components.architectures.generic.splits import names_in, source_of
 from aiprod_components.errors import CheckpointError
 from aiprod_components.families.signature import Kind, MediaParameter, Parameter, Signature
 
-COMMON = ("prompt", "height", "width", "generator", "output_type")  # filled for every request
+COMMON = ("prompt", "height", "width", "generator", "seed", "output_type")  # filled for every request
 LENGTHS = ("num_frames", "frames", "video_length")
 RATES = ("fps", "frame_rate", "target_fps")
 # These keep their defaults. A request makes one video, has the model's window of tokens, and names no file or device of the server.
@@ -23,21 +23,31 @@ NOT_OFFERED = re.compile(
 )
 IMAGE_FIELDS = {"image": "image", "last_image": "last_frame", "reference_images": "reference_images"}  # by parameter
 VIDEO = re.compile(r"(\w+_)?video|conditioning_frames")
+MEDIA = re.compile(r"(\w+_)?(image|video|condition)s?|mask|conditioning_frames")  # with or without a field that fills it
+FROM_IMAGE = re.compile(r"Image(To|2)Video|(?<!T)I2V")  # these classes need `image`, even if it has a default
+# The main inputs, by class, that no request may send. Sana's text has numbers of frames, which it allocates without a limit.
+UNBOUNDED = {"SanaWMPipeline": "action"}
 KINDS: dict[type, Kind] = {float: "float", int: "int", bool: "bool", str: "str"}  # of a union, the first of these counts
 MAX_DESCRIPTION = 300  # characters
 
 
 @dataclass(frozen=True)
 class Declared:
-    """A parameter of `__call__`. `is_inherited`: a subclass passes it on in `**kwargs`."""
+    """A parameter of `__call__`. `is_inherited`: a subclass passes it on in `**kwargs`. `owner` names the class that declares it."""
 
     parameter: inspect.Parameter
     description: str
     is_inherited: bool
+    owner: str = ""
+
+    @property
+    def is_unbounded(self) -> bool:
+        return UNBOUNDED.get(self.owner) == self.parameter.name
 
     @property
     def is_required(self) -> bool:
-        return self.parameter.default is inspect.Parameter.empty and not self.is_inherited
+        is_main_input = self.is_unbounded or (self.parameter.name == "image" and FROM_IMAGE.search(self.owner) is not None)
+        return (is_main_input or self.parameter.default is inspect.Parameter.empty) and not self.is_inherited
 
 
 def is_of_diffusers(kind: type) -> bool:
@@ -56,7 +66,7 @@ def declared_by(kind: type) -> dict[str, Declared]:
         for each in parameters:
             is_named = each.kind in (each.POSITIONAL_OR_KEYWORD, each.KEYWORD_ONLY)
             if is_named and (each.name in read or each.default is each.empty):  # the value of one that is never read would be ignored
-                found.setdefault(each.name, Declared(each, _description_of(each.name, function), depth > 0))
+                found.setdefault(each.name, Declared(each, _description_of(each.name, function), depth > 0, owner.__name__))
         if not any(each.kind is each.VAR_KEYWORD for each in parameters):
             break
     return found
@@ -71,7 +81,7 @@ def _description_of(name: str, function: Any) -> str:
 def read_signature(kind: type) -> Signature:
     """Return how requests fill the parameters of a pipeline class. Raises CheckpointError if they cannot fill a required one."""
     declared = declared_by(kind)
-    plain = {name: found for name, each in declared.items() if (found := as_plain(each)) is not None}
+    plain = {name: found for name, each in declared.items() if not each.is_unbounded and (found := as_plain(each)) is not None}
     length = next((plain[name] for name in LENGTHS if name in plain), None)
     rate = next((plain[name] for name in RATES if name in plain), None)
     media = tuple(_find_media(declared, plain, has_length=length is not None))
@@ -81,7 +91,8 @@ def read_signature(kind: type) -> Signature:
     if missing := [name for name, each in declared.items() if each.is_required and name not in filled]:
         problem = f"{kind.__name__} needs the argument {missing[0]}, which no request can send"
         raise CheckpointError(problem, hint="let a plugin's subclass make it from numbers, texts or media (docs/extending/plugins.md)")
-    return Signature(kind.__name__, settings, media, tuple(name for name in COMMON if name in declared), length, rate)
+    unfilled = tuple(name for name in declared if name not in filled and name not in plain and MEDIA.fullmatch(name))
+    return Signature(kind.__name__, settings, media, tuple(name for name in COMMON if name in declared), length, rate, unfilled)
 
 
 def _find_media(declared: dict[str, Declared], plain: dict[str, Parameter], *, has_length: bool) -> Iterator[MediaParameter]:

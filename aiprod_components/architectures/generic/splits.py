@@ -104,7 +104,7 @@ def _note_use(node: ast.Name, parents: Mapping[ast.AST, ast.AST], uses: Uses) ->
 def find_text_encoders(kind: Any, networks: Collection[str]) -> tuple[str, ...]:
     """Return the networks that another stage can have, by running `__call__` until `encode_prompt` returns.
 
-    `__call__` must call that method once and unconditionally, before it needs another network or the generator.
+    `__call__` must call that method once and unconditionally, before it needs another network, the generator or the seed.
     Only that method may use the text encoders, and it may leave nothing in the pipeline that other code reads.
     """
     body = source_of(kind.__call__).body
@@ -120,7 +120,7 @@ def find_text_encoders(kind: Any, networks: Collection[str]) -> tuple[str, ...]:
     is_safe = (
         not (encoding.is_unknown or others.is_unknown)
         and ENCODE_PROMPT not in others.names
-        and "generator" not in names_in(beginning)
+        and names_in(beginning).isdisjoint(("generator", "seed"))
         and not before.computing(networks)
         and all(name.startswith("text_encoder") for name in encoders)
         and not others.computing(encoders)

@@ -19,7 +19,8 @@ from PIL import Image
 from torch import Tensor, nn
 
 from aiprod_components.architectures.generic.description import DENOISING_PARTS
-from aiprod_components.architectures.generic.family import GenericFamily
+from aiprod_components.architectures.generic.family import OFFLOADED_PARTS, GenericFamily
+from aiprod_components.architectures.generic.network_state import restoring
 from aiprod_components.architectures.generic.parts import STATEFUL, build_pipeline, load_without_weights, part_class, pipeline_class
 from aiprod_components.architectures.generic.splits import DECODE_LATENTS, ENCODE_PROMPT, VAE_DECODE
 from aiprod_components.architectures.hf.fuser import make_fuser
@@ -30,6 +31,7 @@ from aiprod_components.calls.decoding import RAW_FRAMES
 from aiprod_components.calls.generic import CallPipeline, EncodePipelinePrompt, MediaArgument, PipelineArguments
 from aiprod_components.calls.stream import EncodePart, StreamPart
 from aiprod_components.errors import InvalidRequestError, NumericalError, UnsupportedOptionError
+from aiprod_components.families.options import GROUP_OFFLOAD
 from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.media.footage import read_footage
 from aiprod_components.media.images import as_image, read_image, read_whole_image
@@ -135,7 +137,8 @@ class _StagePipeline:
     def for_one_call(self, progress: Progress, *, seed: int = 0) -> Iterator[Any]:
         """Yield a copy of the pipeline, which keeps a call's state in itself and in its scheduler.
 
-        It reports its progress, and can be cancelled before each pass through a network.
+        It reports its progress, and can be cancelled before each pass through a network. The networks are restored afterwards.
+        Enter it after applying LoRAs, whose hooks must outlast the call.
         """
         pipeline = copy.copy(self._pipeline)
         for name, part in vars(self._pipeline).items():
@@ -147,6 +150,10 @@ class _StagePipeline:
         plugins = self._family.index.plugins
         with ExitStack() as stack:
             stack.enter_context(blaming(f"{title} with plugin {' and '.join(plugins)}") if plugins else nullcontext())
+            offloads = self._family.options.offload == GROUP_OFFLOAD
+            for name, part in vars(self._pipeline).items():
+                if isinstance(part, nn.Module) and name in self._family.description.networks:
+                    stack.enter_context(restoring(part, is_offloaded=offloads and name.startswith(OFFLOADED_PARTS)))
             for name, network in self.networks.items():
                 for module in network.children() if name == "vae" else [network]:  # `encode` and `decode` do not call a VAE itself
                     stack.enter_context(module.register_forward_pre_hook(bar.report))
@@ -163,7 +170,8 @@ class _StagePipeline:
 
     def read(self, given: PipelineArguments, progress: Progress, *, seed: int = 0) -> dict[str, Any]:
         """Return the arguments of the pipeline's `__call__`, with the media decoded."""
-        common = {"prompt": given.prompt, "generator": torch.Generator().manual_seed(seed), "output_type": OUTPUT_TYPE}
+        generator = torch.Generator().manual_seed(seed)
+        common = {"prompt": given.prompt, "generator": generator, "seed": seed, "output_type": OUTPUT_TYPE}
         taken = {name: value for name, value in common.items() if name in self._family.signature.common}
         return json.loads(given.settings) | taken | {each.name: _read_media(each, progress) for each in given.media}
 

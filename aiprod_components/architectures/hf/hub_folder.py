@@ -60,11 +60,12 @@ def is_modular(weights: str) -> bool:
 
 
 def pipeline_class(weights: str) -> str:
-    """Return the pipeline class in a model's standard index. An unreadable index gives an empty string; opening it reports the error."""
+    """Return the pipeline class in a model's standard index. A damaged index gives an empty string; opening it reports the error."""
     try:
         index = fetch_index(weights)
         is_standard = index is not None and index.name == INDEX and index.is_file()
-        return str(read_json(index).get("_class_name")) if index and is_standard else ""
+        name = read_json(index).get("_class_name") if index and is_standard else None
+        return name if isinstance(name, str) else ""
     except (CheckpointError, OSError):
         return ""
 

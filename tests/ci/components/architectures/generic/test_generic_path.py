@@ -13,6 +13,7 @@ import diffusers
 import numpy as np
 import pytest
 import torch
+from diffusers.hooks import HookRegistry, ModelHook
 
 from aiprod import VideoGenerator, VideoSettings
 from aiprod.capacity.gpus import GPUS
@@ -20,6 +21,7 @@ from aiprod.cli.serving import generated_config
 from aiprod.cli.serving.planned_start import planned_config
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.generic.inspection import makes_video
+from aiprod_components.architectures.generic.network_state import restoring
 from aiprod_components.architectures.generic.parameters import read_signature
 from aiprod_components.architectures.hf import placement
 from aiprod_components.errors import CancelledError, CheckpointError, ConfigError, InvalidRequestError
@@ -27,8 +29,9 @@ from aiprod_components.media.decode import decode_video
 from aiprod_components.pipelines.features.moderation import with_moderation_checks
 from aiprod_components.watermarks import make_watermark
 from deployments.config.serve_config import check_config
+from deployments.service.parsing.body import Body
 from deployments.service.parsing.request_reader import RequestReader
-from testbed.models.tiny_diffusers import wan
+from testbed.models.tiny_diffusers import ltx_video, wan
 from testbed.models.tiny_untuned import FORBIDDEN_WORD
 from tests.support.components.architectures.diffusers.damage import with_json
 from tests.support.components.architectures.generic.fixtures import (
@@ -167,6 +170,82 @@ def test_a_cancelled_call_ends_there_and_does_not_change_the_next(served, expect
     assert served.make(edit()).frames_digest == digest_of(expected)
 
 
+def as_class(name, folder, tmp_path):
+    """Return a copy of a folder whose index names another pipeline."""
+    with_json(model_index={"_class_name": name})(copy := shutil.copytree(folder, tmp_path / name))
+    return copy
+
+
+def test_a_field_that_the_pipeline_writes_into_its_network_does_not_change_the_next_call(untuned):
+    served = Served(untuned("skyreels-diffusion-forcing"))
+    body = {"prompt": PROMPT, "num_frames": 13}
+    plain = served.make(body).frames_digest
+    assert served.make(body | {"causal_block_size": 2}).frames_digest != plain
+    assert served.make(body).frames_digest == plain
+
+
+@pytest.mark.slow
+def test_a_cancelled_call_leaves_no_attention_processors_behind(untuned, tmp_path):
+    served = Served(as_class("AnimateDiffPAGPipeline", untuned("animatediff"), tmp_path))
+    body = {"prompt": PROMPT, "num_frames": 2}
+    plain = served.make(body | {"pag_scale": 0.0}).frames_digest
+    with pytest.raises(CancelledError):
+        served.make(body, watch=lambda step: Watcher(cancels_at=(1, 2)))
+    assert served.make(body | {"pag_scale": 0.0}).frames_digest == plain
+
+
+@pytest.mark.slow
+def test_a_parameter_named_seed_gets_the_requests_seed(tmp_path):
+    ltx_video().save_pretrained(tmp_path / "ltx")
+    served = Served(as_class("LTXI2VLongMultiPromptPipeline", tmp_path / "ltx", tmp_path))
+    tiles = {"decode_horizontal_tiles": 1, "decode_vertical_tiles": 1}
+    body = {"prompt": PROMPT, "num_frames": 9, "size": "64x64", "num_inference_steps": 3, "decode_noise_scale": 0.0, **tiles}
+    first, second, again = (served.make(body | {"seed": seed}).frames_digest for seed in (1, 2, 1))
+    assert first == again != second
+
+
+def with_signature(served, name):
+    """Return the description of a served model, as if it had another pipeline."""
+    return replace(served.family.description, signature=read_signature(getattr(diffusers, name)))
+
+
+@pytest.mark.parametrize(
+    ("name", "fields", "said"),
+    [
+        ("HeliosPipeline", {"num_latent_frames_per_chunk": 1025}, "num_latent_frames_per_chunk.*256"),
+        ("HeliosPipeline", {"history_sizes": [100_000] * 3}, "history_sizes.*256"),
+        ("HeliosPipeline", {"history_sizes": [200] * 3}, "history_sizes.*256"),
+        ("HeliosPipeline", {"history_sizes": [200, 200, -200]}, "history_sizes"),
+        ("SkyReelsV2DiffusionForcingPipeline", {"ar_step": 100_000}, "ar_step.*200"),
+        ("LTXImageToVideoPipeline", {}, "input_reference"),
+    ],
+)
+def test_huge_sizes_and_a_missing_first_frame_are_refused(name, fields, said, served):
+    reader = RequestReader({"model": replace(served.family, description=with_signature(served, name))})
+    with pytest.raises(InvalidRequestError, match=said):
+        reader.read(Body(ASKED | {"prompt": PROMPT, "num_frames": 5} | fields, is_json=True))
+
+
+def test_a_pipeline_whose_text_sizes_a_tensor_does_not_start():
+    with pytest.raises(CheckpointError, match="needs the argument action"):
+        read_signature(diffusers.SanaWMPipeline)
+
+
+def test_the_warning_names_the_media_that_no_field_sends(served, tmp_path):
+    assert "no field" not in served.family.warning
+    ltx_video().save_pretrained(tmp_path / "ltx")
+    assert "no field sends its cond_image" in Served(as_class("LTXI2VLongMultiPromptPipeline", tmp_path / "ltx", tmp_path)).family.warning
+    assert read_signature(diffusers.EasyAnimateControlPipeline).unfilled_media == ("control_video", "control_camera_video", "ref_image")
+    assert read_signature(diffusers.EasyAnimateInpaintPipeline).unfilled_media == ("video", "mask_video")
+
+
+def test_an_index_without_a_class_is_damaged(untuned, tmp_path):
+    file = shutil.copytree(untuned(WAN), tmp_path / "model") / "model_index.json"
+    file.write_text(json.dumps({key: value for key, value in json.loads(file.read_text()).items() if key != "_class_name"}))
+    with pytest.raises(CheckpointError, match=r"model_index\.json names no pipeline"):
+        Served(file.parent)
+
+
 @pytest.mark.slow
 def test_a_lora_gives_the_frames_of_diffusers_and_leaves_no_trace(untuned, expected, tmp_path):
     from safetensors.torch import save_file
@@ -295,6 +374,55 @@ def test_another_length_than_asked_for_is_told_and_never_given_to_a_stage(wan_fo
         served.make(body | {"invert": True})
 
 
+MEDDLING = """
+import diffusers, torch
+from diffusers.hooks import HookRegistry, ModelHook
+class Halve(ModelHook):
+    def post_forward(self, module, output):
+        return 0.5 * output
+class MeddlingPipeline(diffusers.WanPipeline):
+    def __call__(self, *args, meddles: bool = False, **kwargs):
+        if meddles:
+            first, second = self.transformer.blocks
+            HookRegistry.check_if_exists_or_initialize(first).register_hook(Halve(), "halve")
+            second.register_forward_hook(lambda module, args, output: 0.5 * output)
+            second.attn1.processor._attention_backend = "absent"
+            second.ffn = torch.nn.Identity()
+            self.transformer.norm_out.eps = 1.0
+            self.vae.to(torch.bfloat16)
+            raise ValueError("it has meddled")
+        return super().__call__(*args, **kwargs)
+plugin = Plugin(diffusers=[MeddlingPipeline])
+"""
+
+
+@pytest.mark.parametrize("options", [{}, {"offload": "group"}], ids=str)
+def test_a_failed_call_leaves_no_hook_layer_attribute_or_dtype_behind(options, site, tmp_path, monkeypatch):
+    offload = placement.offload_blocks  # the CPU stands in for a GPU
+    monkeypatch.setattr(placement, "check_device", lambda options, device: None)
+    monkeypatch.setattr(placement, "offload_blocks", lambda network, device, in_stream: offload(network, device, in_stream=False))
+    site.add("meddling", MEDDLING)
+    wan().save_pretrained(folder := tmp_path / "wan")
+    served = Served(as_class("MeddlingPipeline", folder, tmp_path), plugins=["meddling"], **options)
+    body = {"prompt": PROMPT, "num_frames": 5}
+    with pytest.raises(InvalidRequestError, match="it has meddled"):
+        served.make(body | {"meddles": True})
+    assert served.make(body).frames_digest == digest_of(frames_of(load(folder), **body))
+
+
+def test_a_hook_that_removes_itself_does_not_return():
+    class Once(ModelHook):  # stands in for the hook with which offloading on a GPU learns the order of layers
+        def post_forward(self, module, output):
+            registry.remove_hook("once")
+            return -output
+
+    registry = HookRegistry.check_if_exists_or_initialize(network := torch.nn.Identity())
+    registry.register_hook(Once(), "once")
+    with restoring(network, is_offloaded=True):
+        assert network(1) == -1
+    assert network(1) == 1
+
+
 def test_a_plugins_scheduler_and_model_replace_those_of_a_tuned_pipeline(wan_folder):
     plain = load(wan_folder)
     plain.transformer.register_forward_hook(lambda module, args, output: (0.5 * output[0],))
@@ -341,16 +469,18 @@ def test_a_model_of_the_hub_is_served_by_its_name(untuned, expected, tmp_path, m
 
 @pytest.mark.slow
 def test_other_video_pipelines_of_diffusers_get_fields_that_the_api_can_tell_from_its_own(served):
-    kinds = [getattr(diffusers, name) for name in dir(diffusers) if re.search("(Video|World|Animate|Cosmos|Helios|LTX).*Pipeline$", name)]
+    kinds = [
+        getattr(diffusers, name) for name in dir(diffusers) if re.search("(Video|World|WM|Animate|Cosmos|Helios|LTX).*Pipeline$", name)
+    ]
     refused = set()
     for kind in (kind for kind in kinds if not kind.__name__.startswith("LTX2") and makes_video(kind)):
         try:
-            description = replace(served.family.description, signature=read_signature(kind))
+            description = with_signature(served, kind.__name__)
         except CheckpointError:
             refused.add(kind.__name__)
         else:
             assert RequestReader({"model": replace(served.family, description=description)}).schemas
-    assert refused == {"Cosmos2_5_TransferPipeline"}
+    assert refused == {"Cosmos2_5_TransferPipeline", "SanaWMPipeline"}
 
 
 @pytest.mark.slow
