@@ -32,6 +32,7 @@ STATUS: Mapping[type[Exception], int] = {
     errors.BusyError: 429,
     errors.CancelledError: 499,
     errors.LoraChangingError: 503,
+    errors.PluginMissingError: 503,
     errors.UnavailableError: 503,
     errors.StorageFullError: 507,
 }
@@ -46,6 +47,7 @@ JOB_STATUS: Mapping[str, int] = {
     "worker_lost": 503,  # the process that worked on the job died; this code has no error class
     errors.UnavailableError.code: 503,
     errors.LoraChangingError.code: 503,
+    errors.PluginMissingError.code: 503,
     errors.ModeratorError.code: 503,
     errors.StoreUnavailableError.code: 503,
     errors.StoreRefusedError.code: 503,

@@ -52,7 +52,7 @@ from aiprod_components.values import Footage, FootageShape, InputAudio, InputIma
 
 GRID = LatentGrid(time=4, space=16, channels=64)
 VIDEO = VideoShape(33, 128, 64, 16.0)
-GUIDANCE = Guidance(3.0, 0.5, 1.0, (1, 2), Projection(0.25, 1.5, -0.75), (0.1, 0.9), 2.5)
+GUIDANCE = Guidance(3.0, 0.5, 1.0, (1, 2), Projection(0.25, 1.5, -0.75), (0.1, 0.9), 2.5, guider="acme:fading")
 SKIPS = Skips((1,), (1,), is_measured=True)
 SAMPLING = Sampling((1.0, 0.5, 0.0), GUIDANCE, 7, "heun", GUIDANCE, SKIPS)
 GIVEN: dict[str, Any] = {
