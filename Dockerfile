@@ -5,7 +5,7 @@
 # TORCH_INDEX is where PyTorch's project serves its builds for CPUs. Without it pip takes the build for CUDA, which is gigabytes larger.
 # Every image has the extra k8s, for the supervisor's pod.
 # The extra gpu needs the build for CUDA. It brings xFormers only on x86-64, where that has a wheel.
-ARG PYTHON=3.11.13-slim-bookworm
+ARG PYTHON=3.14.8-slim-bookworm
 
 FROM python:${PYTHON} AS build
 ARG EXTRAS=postgresql,c2pa,telemetry

@@ -1,5 +1,5 @@
-# A machine needs Python 3.11 to 3.14 and make, nothing else. What a target needs, it installs into .venv first, in the versions of constraints.txt.
-PYTHON ?= python3
+# A machine needs Python 3.14 and make, nothing else. What a target needs, it installs into .venv first, in the versions of constraints.txt.
+PYTHON ?= python$(shell cat .python-version)
 VENV := .venv
 BIN := $(VENV)/bin
 # What running needs, and what developing needs besides.
@@ -71,7 +71,7 @@ test-slow: $(DEVELOPMENT)  ## more versions, sizes and failures than those try; 
 # No extra has torchvision, so it lies where only these tests find it. Its version belongs to that of torch in constraints.txt.
 $(TORCHVISION): $(DEVELOPMENT)
 	@rm -rf $@
-	@$(BIN)/pip install --disable-pip-version-check -qq --no-deps --target $@ torchvision==0.28.0 "timm>=1,<2"
+	@$(BIN)/pip install --disable-pip-version-check -qq --no-deps --target $@ torchvision==0.29.2 "timm>=1,<2"
 
 test-torchvision: $(TORCHVISION)  ## comparisons with what needs torchvision: Qwen's processor, and timm
 	PYTHONPATH=$(TORCHVISION) $(BIN)/pytest -m torchvision tests/ci/components/architectures/modular/test_qwen_vision.py tests/quick/deployments/moderation/test_moderator.py

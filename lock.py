@@ -16,7 +16,7 @@ FILE = ROOT / "constraints.txt"
 EXTRAS = "dev,gpu"
 BUILD_TOOLS = "editables"  # that hatchling asks for where an installation is editable
 # The whole suite and the measurements run on its CPU build. Raise it with the bound of triton in `dev`.
-TORCH = "torch==2.13.0"
+TORCH = "torch==2.16.0"
 # torch's CUDA build names its own companions exactly, and its CPU build has none.
 NAMED_BY_TORCH = re.compile(r"triton|(nvidia|cuda)-.*")
 COMMENT = """\

@@ -5,7 +5,7 @@ import warnings
 
 from aiprod_client import video_pb2 as aiprod__client_dot_video__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 

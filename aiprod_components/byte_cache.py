@@ -3,14 +3,10 @@
 from collections import OrderedDict
 from collections.abc import Callable, Container, Hashable
 from threading import Lock, RLock
-from typing import Generic, TypeVar
 from weakref import WeakValueDictionary
 
-K = TypeVar("K", bound=Hashable)
-V = TypeVar("V")
 
-
-class ByteCache(Generic[K, V]):
+class ByteCache[K: Hashable, V]:
     """A thread-safe LRU cache: when it is full, it evicts the least recently used value."""
 
     def __init__(self, max_bytes: float) -> None:

@@ -9,17 +9,15 @@ import json
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, fields, is_dataclass, replace
 from functools import cache, cached_property
-from typing import Any, ClassVar, Generic, TypeVar
+from typing import Any, ClassVar
 
 from aiprod_components.values import Footage, LatentGrid, Loss, Upload, Video, VideoShape, footage_shape
-
-T = TypeVar("T")
 
 EMPTY_MAPPING: Mapping[str, str] = {}  # an empty mapping, as a default argument
 
 
 @dataclass(frozen=True)
-class Ref(Generic[T]):
+class Ref[T]:
     """A reference to the result of an earlier step."""
 
     step: str
@@ -32,7 +30,7 @@ class AsFootage(Ref[Any]):
     has_audio: bool = False
 
 
-Input = Ref[T] | T  # an input of a call: a value, or a reference to the step that will compute it
+type Input[T] = Ref[T] | T  # an input of a call: a value, or a reference to the step that will compute it
 
 
 @dataclass(frozen=True)
@@ -44,7 +42,7 @@ class Work:
     output_bytes: int
 
 
-class Call(Generic[T]):
+class Call[T]:
     """A request to one stage; `T` is the type of its result. Subclasses are frozen dataclasses that name their stage.
 
     `token_cost` is the cost of a token in the stage's network, relative to the denoiser's.
@@ -136,7 +134,7 @@ class PlanBuilder:
         self._grid = grid
         self._steps: dict[str, Step] = {}
 
-    def add(self, name: str, call: Call[T]) -> Ref[T]:
+    def add[T](self, name: str, call: Call[T]) -> Ref[T]:
         """Add a step. Raises ValueError, which is a bug of the pipeline, when the name is taken or an input is missing."""
         step = Step(name, call)
         if name in self._steps:
@@ -212,7 +210,7 @@ def refs_in(value: object) -> Iterator[Ref[Any]]:
     return (part for part in parts_of(value) if isinstance(part, Ref))
 
 
-def fill(call: Call[T], results: Mapping[str, object]) -> Call[T]:
+def fill[T](call: Call[T], results: Mapping[str, object]) -> Call[T]:
     """Return the call with every Ref replaced by its step's result."""
 
     def result_of(ref: Ref[Any]) -> object:

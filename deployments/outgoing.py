@@ -210,7 +210,7 @@ class Outgoing:
         for request in others:
             try:
                 return await client.send(request, stream=True)
-            except (httpx2.ConnectError, httpx2.ConnectTimeout):
+            except httpx2.ConnectError, httpx2.ConnectTimeout:
                 continue
         return await client.send(last, stream=True)
 

@@ -6,7 +6,6 @@ Ray Serve's own retries are not enough: it tries a new deployment's start only t
 import math
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 from aiprod_components.errors import (
     AiprodError,
@@ -28,10 +27,8 @@ STILL_COPYING_ERRORS = (FileChangingError, LoraChangingError)  # errors that mea
 # The errors that are retried. StoreRefusedError is among them because a missing bucket may still be created.
 TRANSIENT_ERRORS = (DatabaseAwayError, HubAwayError, StoreRefusedError, StoreUnavailableError, *STILL_COPYING_ERRORS)
 
-T = TypeVar("T")
 
-
-def call_with_retries(
+def call_with_retries[T](
     make: Callable[..., T], /, *arguments: object, timeout: float = math.inf, retry_on: tuple[type[AiprodError], ...] = TRANSIENT_ERRORS
 ) -> T:
     """Return `make(*arguments)`, retrying with backoff after errors of the types `retry_on`.

@@ -84,7 +84,7 @@ class Clients:
                     return ACCEPTED
                 await answer.read()
                 return REFUSED if answer.status == 429 and "retry-after" in answer.headers else str(answer.status)
-        except (TimeoutError, aiohttp.ClientError):
+        except TimeoutError, aiohttp.ClientError:
             return UNANSWERED
 
     async def create_over_grpc(self, key: str, fields: Mapping[str, Any]) -> str:

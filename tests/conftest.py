@@ -8,10 +8,9 @@ from pathlib import Path
 import pytest
 
 from tests.support.shapes import install_checks, switch_checks
-from tests.support.surroundings import parse_beside_others, settle
+from tests.support.surroundings import settle
 
 settle()
-parse_beside_others()
 gc.disable()  # until all test modules are loaded: hardly any of their half million objects is garbage
 # Before torch is loaded: two processes with as many threads as there are cores wait for each other.
 os.environ.setdefault("OMP_NUM_THREADS", "1")

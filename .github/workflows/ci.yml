@@ -23,7 +23,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 300
     container:
-      image: python:3.11-bookworm
+      image: python:3.14-bookworm
       # The tests across hosts make namespaces, and Ray's object store lies in shared memory.
       options: --init --privileged --shm-size=4g
     strategy:

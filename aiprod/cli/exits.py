@@ -71,7 +71,7 @@ def exit_codes() -> Iterator[None]:
     """Print an expected error as one line, and exit with 2 for bad input, 1 for anything else."""
     try:
         yield
-    except (typer.Exit, typer.Abort):  # both are RuntimeErrors
+    except typer.Exit, typer.Abort:  # both are RuntimeErrors
         raise
     except (InvalidRequestError, ConfigError) as error:
         _fail(_for_the_shell(error), code=BAD_INPUT)

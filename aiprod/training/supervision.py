@@ -5,7 +5,6 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TypeVar
 
 import torch
 
@@ -13,15 +12,13 @@ from aiprod.training.finetune.dataset import Watcher
 from aiprod.training.finetune.estimate import format_duration
 from aiprod_components.errors import DamagedCacheError, DecoderKilledError, InvalidMediaError
 
-T = TypeVar("T")
-
 # A run is reported as hung when its time without progress reaches both SILENT_SECONDS and SILENT_FACTOR times its
 # longest earlier pause. The factor allows for pauses that are normal for this run, such as for generating sample videos.
 SILENT_SECONDS = 900.0
 SILENT_FACTOR = 5
 
 
-def retry_after_damage(plan_and_train: Callable[[], T], watcher: Watcher) -> T:
+def retry_after_damage[T](plan_and_train: Callable[[], T], watcher: Watcher) -> T:
     """Call `plan_and_train`, and call it again whenever a damaged clip or cache file makes it fail.
 
     `plan_and_train` begins by checking the clips. So a new call leaves out a damaged clip, and encodes the clips that

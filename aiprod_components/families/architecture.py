@@ -7,7 +7,7 @@ read the records. So a record names its code by import paths, and that code is i
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pkgutil import resolve_name
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from aiprod_components.declarations import Code, load_code
 from aiprod_components.families.options import Options
@@ -17,8 +17,6 @@ from aiprod_components.plan import Plan
 if TYPE_CHECKING:
     from aiprod_components.families.training import Training
 
-F = TypeVar("F")  # an architecture's subclass of `Family`
-T = TypeVar("T")
 
 # An "arg" is a key under a family's `args` in the Serve config.
 LORA_BUDGET_ARGS = ("lora_gpu_bytes", "lora_host_bytes")  # the sizes of the LoRA caches on the GPU and in RAM
@@ -55,7 +53,7 @@ OWN_SAMPLER_PIPELINES = (
 
 
 @dataclass(frozen=True)
-class Lazy(Generic[T]):
+class Lazy[T]:
     """A function, class or value that is imported on demand. `path` has the form `package.module:name`."""
 
     path: str
@@ -89,7 +87,7 @@ class StageCode:
 
 
 @dataclass(frozen=True)
-class Architecture(Generic[F]):
+class Architecture[F]:
     """A kind of model, with the code that serves it. `F` is the class of its families.
 
     - `names`: the family names that are reserved for it.

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, fields, replace
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar
 
 from aiprod_components.calls import Denoise, Guidance, Sample, Schedule
 from aiprod_components.calls.images import Images
@@ -45,8 +45,6 @@ from aiprod_components.values import LatentGrid, VideoShape
 if TYPE_CHECKING:
     from torch import nn
 
-
-F = TypeVar("F", bound="Family")
 
 RANDOM_WEIGHTS = "random"  # the value of `weights` that selects random weights, for measurements only
 # The values of a request's `acceleration`. "regular" trades some quality for speed, for example by step skipping.
@@ -279,7 +277,7 @@ class Family(LoraLookup):
         """Return the family as it is planned for pools that have no stage `reward`."""
         return replace(self, reward=None)
 
-    def recast(self, kind: type[F], **changes: Any) -> F:
+    def recast[F: Family](self, kind: type[F], **changes: Any) -> F:
         """Return the family as an instance of a subclass, with these fields changed."""
         return kind(**{each.name: getattr(self, each.name) for each in fields(self)} | changes)
 

@@ -9,7 +9,7 @@ import re
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from aiprod_components.errors import CheckpointError, checkpoint_errors
 from aiprod_components.families.base import Family
@@ -17,12 +17,10 @@ from aiprod_components.families.components import NetworkDescription
 from aiprod_components.hub.repositories import find_name
 from aiprod_components.models.tensor_file import copy_errors
 
-F = TypeVar("F", bound=Family)
-
 MAX_VALUE_CHARACTERS = 60  # max characters of a value in an error message
 
 
-def with_weights(family: F, stage: str, folder: Path) -> F:
+def with_weights[F: Family](family: F, stage: str, folder: Path) -> F:
     """Return a copy of the family that loads `stage`'s networks from `folder`, which has the layout of the family's folder.
 
     Optional networks that `folder` lacks still come from the family's folder. Raises CheckpointError, naming the file

@@ -6,7 +6,7 @@ Each trainable architecture creates one such record, in a file such as `architec
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 import numpy as np
 import torch
@@ -15,8 +15,6 @@ from torch import Tensor, nn
 
 from aiprod_components.tensors import PromptEmbeds
 from aiprod_components.values import VideoShape
-
-F = TypeVar("F")  # an architecture's subclass of `Family`
 
 LATENTS_KEY = "latents"  # an encoded training clip is a dict of tensors, which has the video latents under this key
 NO_EXTRA_INPUTS: Mapping[str, Tensor] = {}  # an empty mapping, as a default argument
@@ -79,7 +77,7 @@ class Codec(Protocol):
 
 
 @dataclass(frozen=True)
-class Expert(Generic[F]):
+class Expert[F]:
     """A denoiser that is trained on its own, at the noise `levels` that it serves. `family` has only this denoiser.
 
     `noise` tells the two experts of Wan 2.2 A14B apart: high or low.
@@ -122,7 +120,7 @@ class Defaults:
 
 
 @dataclass(frozen=True)
-class AudioTokens(Generic[F]):
+class AudioTokens[F]:
     """Converts the audio VAE's latents to the tokens that the denoiser sees, and back."""
 
     of_latents: Callable[[F, Tensor], Tensor]
@@ -130,7 +128,7 @@ class AudioTokens(Generic[F]):
 
 
 @dataclass(frozen=True)
-class Training(Generic[F]):
+class Training[F]:
     """How the denoiser of an architecture is trained. `F` is the class of its families.
 
     - `layers`: groups of layers, as patterns of their names. The first three are trained by default.

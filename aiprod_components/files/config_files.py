@@ -120,7 +120,7 @@ def read_yaml(path: str | Path, *, refuse: ErrorType = InvalidRequestError) -> Y
             content, node = _parse(text, YamlLoader)
         except RepeatedKeyError as error:
             raise refuse(f"{path}: {error}", field=str(path)) from error
-        except (yaml.YAMLError, ValueError):
+        except yaml.YAMLError, ValueError:
             content, node = _parse(text, yaml.SafeLoader)  # the slower loader has better error messages
         if node is None:
             raise refuse(f"{path} is empty but for comments; write its keys", field=str(path))

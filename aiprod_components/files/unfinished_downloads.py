@@ -46,7 +46,7 @@ def check_torch_file(file: Path) -> None:
     check_download(file)
     try:
         archive = ZipFile(file)
-    except (BadZipFile, OSError, ValueError, NotImplementedError):
+    except BadZipFile, OSError, ValueError, NotImplementedError:
         return
     with archive:
         for record in (each for each in archive.infolist() if each.CRC):  # torch can save without checksums

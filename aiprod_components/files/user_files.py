@@ -76,7 +76,7 @@ def is_same_file(one: Path, other: Path) -> bool:
     """Tell whether two paths lead to one file that exists, also by links or in another letter case."""
     try:
         return one.samefile(other)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
 
 

@@ -8,7 +8,7 @@ import re
 from collections.abc import Collection, Iterable, Mapping
 from difflib import get_close_matches
 from pathlib import Path
-from typing import Annotated, Any, TypeVar, get_args
+from typing import Annotated, Any, get_args
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, ValidationError
 from pydantic_core import ErrorDetails
@@ -17,7 +17,6 @@ from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.files.config_files import YamlFile, read_yaml
 from aiprod_components.files.text_files import ErrorType, check_encoding, same_name
 
-M = TypeVar("M", bound=BaseModel)
 STRIPPED_CHARACTERS = " \t\n\u00a0\u202f'\"“”„‘’«»"  # whitespace and quotes that are stripped from a value
 NUMBER = re.compile(r"[+-]?(\d+\.?\d*|\.\d+)(e[+-]?\d+)?", re.IGNORECASE)
 DECIMAL_COMMA = re.compile(r"[+-]?(0|\d+),(\d+)")
@@ -33,12 +32,12 @@ class Strict(BaseModel):
     model_config = ConfigDict(extra="forbid", frozen=True)
 
 
-def read_model(path: str | Path, model: type[M]) -> M:
+def read_model[M: BaseModel](path: str | Path, model: type[M]) -> M:
     """Read a YAML file into a model. Errors name the file, line, field, value and fix."""
     return validate_file(read_yaml(path), model)
 
 
-def validate_file(file: YamlFile, model: type[M], *, refuse: ErrorType = InvalidRequestError) -> M:
+def validate_file[M: BaseModel](file: YamlFile, model: type[M], *, refuse: ErrorType = InvalidRequestError) -> M:
     """Validate a file's content against `model`, after correcting slips. `refuse` is the exception class to raise."""
     if not isinstance(file.content, Mapping):
         raise refuse(f"{file.path} must have the fields {', '.join(model.model_fields)}, got {shown(file.content)}", field=file.path)

@@ -13,7 +13,7 @@ from functools import cached_property, partial
 from importlib import import_module
 from pathlib import Path
 from pkgutil import iter_modules, resolve_name
-from typing import Any, Generic, ParamSpec, TypeVar
+from typing import Any
 
 import torch
 from torch import Tensor
@@ -22,8 +22,6 @@ from aiprod_components.devices.out_of_memory import is_out_of_memory
 
 logger = logging.getLogger(__name__)
 
-P = ParamSpec("P")
-R = TypeVar("R")
 DrawRandom = Callable[..., Tensor]  # returns random numbers of the given sizes, on the device and in the dtype being checked
 Trial = Callable[[DrawRandom, int], tuple[Any, ...]]  # builds a kernel's test arguments from a `DrawRandom` and a number of tokens
 
@@ -40,7 +38,7 @@ kernel_count_hook: ContextVar[Callable[[partial[Any]], Any] | None] = ContextVar
 _is_plain = ContextVar("is_plain", default=False)  # True inside `plain_forms`, which turns the Triton kernels off
 
 
-class Kernel(Generic[P, R]):
+class Kernel[**P, R]:
     """Calls the Triton form if it works for the device and dtype of the first argument, and otherwise the plain form.
 
     `module` names the module of this package that has the Triton form, under the same name as `plain`.
@@ -124,7 +122,7 @@ def all_kernels() -> dict[str, Kernel[..., Any]]:
     return dict(sorted(KERNELS.items()))
 
 
-def fused(module: str, trial: Trial, *variants: Trial) -> Callable[[Callable[P, R]], Kernel[P, R]]:
+def fused[**P, R](module: str, trial: Trial, *variants: Trial) -> Callable[[Callable[P, R]], Kernel[P, R]]:
     """Declare a function as the plain form of the one with the same name in `module`, a file of this package."""
 
     def declare(plain: Callable[P, R]) -> Kernel[P, R]:

@@ -19,7 +19,7 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from functools import partial, wraps
-from typing import Any, NamedTuple, ParamSpec, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 from weakref import WeakSet
 
 import torch
@@ -31,8 +31,6 @@ from aiprod_components.kernels.graph_buffers import Buffer, Buffers
 
 log = logging.getLogger(__name__)
 
-P = ParamSpec("P")
-R = TypeVar("R")
 Arguments = tuple[tuple[Any, ...], dict[str, Any]]  # positional and keyword arguments
 Replay = Callable[[], None]  # replays a captured graph
 
@@ -102,7 +100,7 @@ _networks = WeakSet["BlockGraphs"]()
 _stranded_bytes = list[int]()  # of each pool that torch will not release
 
 
-def outside_graphs(function: Callable[P, R]) -> Callable[P, R]:
+def outside_graphs[**P, R](function: Callable[P, R]) -> Callable[P, R]:
     """Let a function run in every call of its block, between two graphs. The block's shapes must decide those of its result."""
 
     @wraps(function)

@@ -15,7 +15,6 @@ from itertools import takewhile
 from math import ceil, isfinite
 from pathlib import Path
 from threading import Event
-from typing import Generic, TypeVar
 
 import numpy as np
 from jaxtyping import Float, UInt8
@@ -44,7 +43,6 @@ VARIABLE_RATE_RATIO = 1.9  # the frame rate is variable if some frames last this
 SAMPLE_RATE = 48_000  # audio samples per second
 MAX_FILES_PER_PROCESS = 256  # max files that one sandbox process reads
 
-T = TypeVar("T")
 # A callback that gets each frame's time in seconds and a thumbnail of the frame.
 FrameCallback = Callable[[float, UInt8[np.ndarray, "h w 3"]], None]
 
@@ -79,7 +77,7 @@ def scan_video_file(path: Path, *, side: int, on_frame: FrameCallback = lambda a
         return _receive_info(task, answers, side=side, on_frame=on_frame)
 
 
-def scan_video_files(
+def scan_video_files[T](
     paths: Sequence[Path], *, side: int, inspect: Callable[[Path, Callable[[FrameCallback], VideoFileInfo]], T], watch: Callable[[], None]
 ) -> list[T | InvalidMediaError]:
     """Decode many files as `scan_video_file` does, in few processes. Return for each file the result of `inspect`, or the error.
@@ -221,7 +219,7 @@ def measure_peaks(beginnings: Sequence[tuple[Path, float]]) -> list[float | Inva
 
 
 @dataclass(frozen=True)
-class _FileTask(Generic[T]):
+class _FileTask[T]:
     """A file, the sandbox's task for it, and the function that takes the answers."""
 
     path: Path
@@ -230,7 +228,7 @@ class _FileTask(Generic[T]):
     receive: Callable[[Task, Answers], T]
 
 
-def _read_many(orders: Sequence[_FileTask[T]], *, watch: Callable[[], None]) -> list[T | InvalidMediaError]:
+def _read_many[T](orders: Sequence[_FileTask[T]], *, watch: Callable[[], None]) -> list[T | InvalidMediaError]:
     """Divide the files among as many threads as there are processors. A confined process opens nothing, so all its files are open."""
     threads = usable_cores()
     is_over = Event()
@@ -254,7 +252,7 @@ def _read_many(orders: Sequence[_FileTask[T]], *, watch: Callable[[], None]) -> 
             is_over.set()  # or Ctrl-C would wait for hundreds of files
 
 
-def _read_together(orders: Sequence[_FileTask[T]]) -> Generator[T | InvalidMediaError]:
+def _read_together[T](orders: Sequence[_FileTask[T]]) -> Generator[T | InvalidMediaError]:
     """Yield the results of one process until it is lost, and at least one. Only its first file is blamed for that: others try again."""
     with ExitStack() as stack:
         tasks = list[Task | InvalidMediaError]()

@@ -3,7 +3,6 @@
 import io
 from collections.abc import Iterable, Iterator
 from math import ceil
-from typing import TypeVar
 
 import av
 from PIL import Image, ImageSequence
@@ -16,7 +15,6 @@ from aiprod_components.values import Footage, InputImage
 
 MAX_SAMPLE_SIDE = 512  # max width and height of a sampled frame
 
-T = TypeVar("T")
 Sampled = Iterator[tuple[float, Image.Image]]  # images, each with its time in seconds
 
 
@@ -73,7 +71,7 @@ def _decode_for_sampling(data: bytes, per_second: float) -> Iterator[tuple[float
             may_skip = stream.codec_context.name == "h264" and packet.pts in unwanted
             stream.codec_context.skip_frame = "NONREF" if may_skip else "DEFAULT"
             for frame in stream.decode(packet):
-                yield frame.time, frame
+                yield frame.time or 0.0, frame
 
 
 def _images(data: bytes) -> Sampled:
@@ -83,7 +81,7 @@ def _images(data: bytes) -> Sampled:
         at += frame.info.get("duration", 0) / 1000
 
 
-def _subsample(frames: Iterable[tuple[float, T]], per_second: float) -> Iterator[tuple[float, T]]:
+def _subsample[T](frames: Iterable[tuple[float, T]], per_second: float) -> Iterator[tuple[float, T]]:
     """Yield the first frame of each period, and the last frame of all."""
     period = None
     left_out = None

@@ -7,7 +7,7 @@ import struct
 from collections.abc import Callable, Iterable
 from dataclasses import asdict
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import torch
 from safetensors.torch import save_file
@@ -19,7 +19,6 @@ from aiprod_components.files.unfinished_downloads import check_torch_file
 from aiprod_components.models.configs import read_config
 from aiprod_components.models.tensor_file import TensorFile
 
-M = TypeVar("M", bound=nn.Module)
 Layers = Callable[[Any], Iterable[nn.Module]]  # a function that returns some of a network's layers
 
 
@@ -46,7 +45,7 @@ def read_state_dict(source: Path) -> dict[str, Tensor]:
     except (RuntimeError, EOFError, OSError, struct.error) as error:
         reason = " ".join(str(error).split())[:200] or "it ends early"  # the error's text on one line, cut to 200 characters
         raise CheckpointError(f"{source} is not a whole file of weights ({reason})", hint=repair_hint(source)) from error
-    except (pickle.UnpicklingError, LookupError, ValueError, TypeError):
+    except pickle.UnpicklingError, LookupError, ValueError, TypeError:
         # Do not show torch's message: it advises `weights_only=False`, which would run the file's code.
         weights = None
     if not isinstance(weights, dict) or not all(isinstance(value, Tensor) for value in weights.values()):
@@ -66,7 +65,7 @@ class _SkipRandomInit(TorchFunctionMode):
         return func(*args, **given)
 
 
-def load_model(model_class: type[M], config_class: type, path: Path, *, bfloat16_layers: Layers | None = None) -> M:
+def load_model[M: nn.Module](model_class: type[M], config_class: type, path: Path, *, bfloat16_layers: Layers | None = None) -> M:
     """Load a network that `save_model` wrote, for inference: in float32, except for the layers that `bfloat16_layers` selects.
 
     Raises CheckpointError, naming file and way out, when a file is missing or truncated, or describes another model.

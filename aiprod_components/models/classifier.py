@@ -70,5 +70,5 @@ class Classifier:
 def _is_timm_model(folder: Path) -> bool:
     try:
         return "pretrained_cfg" in json.loads((folder / "config.json").read_bytes())
-    except (OSError, TypeError, ValueError):
+    except OSError, TypeError, ValueError:
         return False  # loading says what is wrong

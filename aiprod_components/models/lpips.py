@@ -78,7 +78,7 @@ def _convolutions(alexnet: Path) -> dict[str, Any]:
     check_torch_file(alexnet)
     try:
         published: Any = torch.load(alexnet, map_location="cpu", weights_only=True)
-    except (pickle.UnpicklingError, EOFError, LookupError, ValueError, TypeError):  # as the bytes of another file may have it
+    except pickle.UnpicklingError, EOFError, LookupError, ValueError, TypeError:  # as the bytes of another file may have it
         return {}
     named: dict[Any, Any] = published if isinstance(published, dict) else {}
     return {str(name).removeprefix("features."): value for name, value in named.items() if str(name).startswith("features.")}

@@ -44,7 +44,7 @@ class AudioToVideo(Upscaled, GuidedVideo, frozen=True):
         """
         try:
             seconds = probe_audio(GivenAudio.model_validate(given["sound"]).sound)
-        except (KeyError, ValidationError):  # the field is missing or invalid, which the request's validation will report
+        except KeyError, ValidationError:  # the field is missing or invalid, which the request's validation will report
             return {}
         rate = frame_rate_of(given, otherwise=family.video.frame_rate)
         # 1e-6 keeps a float such as 239.9999999 from being rounded down.

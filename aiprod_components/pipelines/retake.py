@@ -210,7 +210,7 @@ def shape_of_reference(given: Mapping[str, Any], family: Family) -> VideoShape |
     """Return the shape of the given `reference_video`, or the nearest that the family supports. None: it is missing or invalid."""
     try:
         shape = probe_footage(Reference.model_validate(given["reference_video"]).footage)
-    except (KeyError, ValidationError):
+    except KeyError, ValidationError:
         return None
     rate = frame_rate_of(given, otherwise=possible_rate(shape))
     height, width = _supported_size(shape, family)

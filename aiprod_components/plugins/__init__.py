@@ -170,7 +170,7 @@ def stages_added_by(named: Any) -> tuple[str, ...] | None:
     """Return the stages of the plugins that a config's raw arg `plugins` names, or None if one cannot be loaded here."""
     try:
         return Plugins(tuple(PluginUse(name) for name in read_names(named))).stage_names
-    except (ConfigError, ValueError):
+    except ConfigError, ValueError:
         return None
 
 

@@ -16,9 +16,6 @@ from aiprod_components.calls import Pause
 from aiprod_components.plan import Call
 from aiprod_components.tensors import TensorTree
 
-C = TypeVar("C", bound=Call[Any], contravariant=True)  # the type of a stage's calls
-R = TypeVar("R", covariant=True)  # the type of its results
-
 
 @runtime_checkable
 class Progress(Protocol):
@@ -30,8 +27,8 @@ class Progress(Protocol):
 
 
 @runtime_checkable
-class Stage(Protocol[C, R]):
-    """Holds the weights of some networks and answers calls."""
+class Stage[C: Call[Any], R](Protocol):
+    """Holds the weights of some networks and answers calls. `C` is the type of its calls, and `R` that of its results."""
 
     def run(self, call: C, progress: Progress) -> R: ...
 
@@ -67,8 +64,12 @@ class SizedStage(Protocol):
         ...
 
 
+# Declared covariant, since a type checker infers a frozen dataclass to be invariant.
+Result_co = TypeVar("Result_co", covariant=True)
+
+
 @dataclass(frozen=True)
-class UnfinishedResult(Generic[R]):
+class UnfinishedResult(Generic[Result_co]):  # noqa: UP046
     """A result that still needs work on the CPU, such as frames that are not encoded yet.
 
     - `pieces`: tensors in RAM that do not change later. Taking the next one may compute on the device.
@@ -77,7 +78,7 @@ class UnfinishedResult(Generic[R]):
     """
 
     pieces: Iterable[Tensor]
-    finish: Callable[[Iterator[Tensor]], R]
+    finish: Callable[[Iterator[Tensor]], Result_co]
     nbytes: int
 
     def close(self) -> None:
@@ -97,7 +98,7 @@ class FinishingStage(Protocol):
         ...
 
 
-def finish_in_this_thread(made: R | UnfinishedResult[R]) -> R:
+def finish_in_this_thread[R](made: R | UnfinishedResult[R]) -> R:
     """Return the answer, finished in this thread if it is not yet."""
     if not isinstance(made, UnfinishedResult):
         return made
@@ -124,11 +125,8 @@ class StepState(Protocol):
         ...
 
 
-S = TypeVar("S", bound=StepState)
-
-
 @runtime_checkable
-class SteppedStage(Protocol[C, S, R]):
+class SteppedStage[C: Call[Any], S: StepState, R](Protocol):
     """A stage that works in steps, between which it can be watched and stopped."""
 
     def start(self, call: C) -> S: ...
@@ -156,7 +154,7 @@ class SteppedStage(Protocol[C, S, R]):
         ...
 
 
-class PausingStage(SteppedStage[C, S, R], Protocol[C, S, R]):
+class PausingStage[C: Call[Any], S: StepState, R](SteppedStage[C, S, R], Protocol):
     """A stepped stage that answers `Pause`."""
 
     def predict_result(self, before: S, after: S) -> R:
@@ -197,13 +195,13 @@ class Notes(Protocol):
 
 
 @runtime_checkable
-class NotedStage(Stage[C, R], Protocol[C, R]):
+class NotedStage[C: Call[Any], R](Stage[C, R], Protocol):
     """A stage whose work goes on elsewhere when its process ends."""
 
     def run_noted(self, call: C, progress: Progress, *, notes: Notes) -> R: ...
 
 
-def run_steps(
+def run_steps[S: StepState, R](
     stage: SteppedStage[Any, S, R], call: object, progress: Progress, *, watch: Callable[[S, S], None] = lambda before, after: None
 ) -> R:
     """Run all steps of a call, a prepared one or a `Pause`.
@@ -219,7 +217,7 @@ def run_steps(
     return end_steps(stage, call, before, state)
 
 
-def start_steps(stage: SteppedStage[Any, S, Any], call: object) -> S:
+def start_steps[S: StepState](stage: SteppedStage[Any, S, Any], call: object) -> S:
     return stage.start(call.call if isinstance(call, Pause) else call)
 
 
@@ -228,6 +226,6 @@ def last_step(call: object, state: StepState) -> int:
     return min(call.steps, state.total) if isinstance(call, Pause) else state.total
 
 
-def end_steps(stage: SteppedStage[Any, S, R], call: object, before: S, after: S) -> R:
+def end_steps[S: StepState, R](stage: SteppedStage[Any, S, R], call: object, before: S, after: S) -> R:
     """Return the answer to a call, from the states before and after its last step."""
     return cast(PausingStage[Any, S, R], stage).predict_result(before, after) if isinstance(call, Pause) else stage.finish(after)

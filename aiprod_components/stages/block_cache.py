@@ -102,7 +102,10 @@ class BlockRunner:
         known = {row: each for row, each in enumerate(self.computed) if each}
         if not known or not self.threshold:
             return list(known)
-        distances = [torch.stack(list(map(_distance, self._first_block_residuals[row], each.first_block))) for row, each in known.items()]
+        distances = [
+            torch.stack(list(map(_distance, self._first_block_residuals[row], each.first_block, strict=True)))
+            for row, each in known.items()
+        ]
         is_near = torch.stack(distances).amax(dim=1) < self.threshold  # an unchanged stream gives 0/0, which is below no threshold
         return [row for row, near in zip(known, is_near.cpu().tolist(), strict=True) if near]
 
@@ -115,7 +118,7 @@ class BlockRunner:
 
 def _differences(after: Streams, before: Streams, rows: int) -> list[Streams]:
     """Return each row's difference in memory of its own, so that a row does not keep the others alive."""
-    by_stream = [map(torch.sub, new.chunk(rows), old.chunk(rows)) for new, old in zip(after, before, strict=True)]
+    by_stream = [map(torch.sub, new.chunk(rows), old.chunk(rows), strict=True) for new, old in zip(after, before, strict=True)]
     return list(zip(*by_stream, strict=True))
 
 

@@ -14,13 +14,13 @@ from jaxtyping import Float
 from torch import Tensor
 
 from aiprod_components.calls import SCORING_NOISE_LEVELS, ChooseDraft, Guidance, Refine, Sampling
-from aiprod_components.stages.base import Progress, S, SteppedStage
+from aiprod_components.stages.base import Progress, SteppedStage, StepState
 from aiprod_components.tensors import AudioLatents, Latents
 
 WORST_PART_DIVISOR = 20  # only the worst 1/20 of the latent positions count, since an artifact fills a small part of the video
 
 
-def choose_draft(stage: SteppedStage[Refine, S, Latents | AudioLatents], call: ChooseDraft, progress: Progress) -> Latents:
+def choose_draft[S: StepState](stage: SteppedStage[Refine, S, Latents | AudioLatents], call: ChooseDraft, progress: Progress) -> Latents:
     """Return the draft with the highest score. Drafts that already have a score keep it."""
     drafts = cast(tuple[Latents, ...], call.drafts)
     scored = [draft for draft in drafts if draft.score is not None]
@@ -37,7 +37,7 @@ def choose_draft(stage: SteppedStage[Refine, S, Latents | AudioLatents], call: C
     return max(scored, key=lambda draft: draft.score or 0.0)
 
 
-def _error_at(
+def _error_at[S: StepState](
     level: float, stage: SteppedStage[Refine, S, Latents | AudioLatents], draft: Latents, call: ChooseDraft
 ) -> Float[Tensor, "1 T H W"]:
     """Return the squared error of the velocity that the stage predicts at a noise level, at each latent position."""

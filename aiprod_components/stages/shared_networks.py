@@ -10,14 +10,12 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 import torch
 
 from aiprod_components.families.base import Family
 from aiprod_components.families.weight_sizes import StageNetwork
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -77,7 +75,7 @@ class SharedNetworks:
         finally:
             _loading.reset(token)
 
-    def get(self, source: Source, make: Callable[[], T], holder: DeviceMemoryManager) -> T:
+    def get[T](self, source: Source, make: Callable[[], T], holder: DeviceMemoryManager) -> T:
         """Return an equal network if one is loaded already, or else call `make` to load it."""
         equal = (network() for known, network in self._loaded if source.equals(known, is_exact=True))
         network = next((each for each in equal if each is not None), None)
@@ -92,7 +90,7 @@ class SharedNetworks:
 _loading = ContextVar[tuple[SharedNetworks, DeviceMemoryManager] | None]("loading", default=None)
 
 
-def load_once(source: Source, make: Callable[[], T], *, device: torch.device) -> T:
+def load_once[T](source: Source, make: Callable[[], T], *, device: torch.device) -> T:
     """Return what `make` puts on the device, or what it has put there for another stage.
 
     `make` must make all lasting changes to the network, since others may have it too.

@@ -131,7 +131,7 @@ def to_patches(frames: UInt8[Tensor, "T H W 3"], vision: Any, *, max_pixels: int
 
 def _read_instruction(file: Path) -> str:
     """Return the instruction that the model was trained with. Its authors publish it in a Python file, which is parsed and never run."""
-    for statement in _parse(file.read_bytes()).body:
+    for statement in ast.parse(file.read_bytes()).body:
         match statement:
             case ast.Assign(targets=[ast.Name(id=name)], value=ast.Constant(value=str(text))) if name == INSTRUCTION:
                 if all(text.count(part) == 1 for part in (*TOKENS, PROMPT)):
@@ -139,16 +139,6 @@ def _read_instruction(file: Path) -> str:
             case _:
                 pass
     raise ValueError(f"{file.name} has no {INSTRUCTION} with {', '.join(TOKENS)} and {PROMPT}")
-
-
-def _parse(source: bytes, *, tries: int = 10) -> ast.Module:
-    """Parse, and once more where Python 3.11 fails because another thread parses too, as it does to print a traceback."""
-    try:
-        return ast.parse(source)
-    except SystemError:
-        if tries == 1:
-            raise
-        return _parse(source, tries=tries - 1)
 
 
 def _load_network(folder: Path, *, alpha: float, vocabulary: int, device: torch.device) -> tuple[Any, Float[Tensor, " D"]]:

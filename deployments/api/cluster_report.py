@@ -161,5 +161,5 @@ class ClusterReport:
         try:
             asking = self._dispatchers.broadcast(method, *arguments).results_async()
             return await asyncio.wait_for(asking, CALL_TIMEOUT_SECONDS)
-        except (RayError, RayServeException, TimeoutError):
+        except RayError, RayServeException, TimeoutError:
             return []

@@ -6,14 +6,11 @@ keepalive pings while the server sends no messages.
 
 import asyncio
 from collections.abc import AsyncGenerator
-from typing import TypeVar
 
 HEARTBEAT_SECONDS = 15.0
 
-T = TypeVar("T")
 
-
-async def with_heartbeats(source: AsyncGenerator[T, None]) -> AsyncGenerator[T | None, None]:
+async def with_heartbeats[T](source: AsyncGenerator[T]) -> AsyncGenerator[T | None]:
     """Yield the items of `source`. Whenever HEARTBEAT_SECONDS pass without an item, yield None as a heartbeat."""
     next_item = asyncio.ensure_future(anext(source, None))  # its result is None when the source has ended
     try:

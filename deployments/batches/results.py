@@ -133,7 +133,7 @@ def _add_image(result: Result, storage: Storage, must_be_checked: bool, *, has_s
         return
     try:
         data = _read_image(image["id"], storage, must_be_checked)
-    except (NotFoundError, MissingArtifactError):
+    except NotFoundError, MissingArtifactError:
         answer["warnings"].append("the image was deleted before the batch ended")
     except ConflictError as error:
         answer["warnings"].append(error.message)

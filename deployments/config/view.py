@@ -8,7 +8,7 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Any, Generic, Literal, Self, TypeVar
+from typing import Any, Literal, Self
 
 from pydantic import BaseModel, ConfigDict, Field, NonNegativeFloat, NonNegativeInt, PositiveInt, model_validator
 
@@ -25,7 +25,6 @@ HTTP_PORT = 8000
 GRPC_PORT = 9000
 
 RawConfig = Mapping[str, Any]  # a part of the config as the YAML file has it
-Args = TypeVar("Args", bound=BaseModel)
 
 
 class _Options(BaseModel):
@@ -163,7 +162,7 @@ class Deployment(_Options):
 
 
 @dataclass(frozen=True)
-class Application(Generic[Args]):
+class Application[Args: BaseModel]:
     """Describes a Serve application. `deployments` are those that the config lists. `policy` has the arguments of
     WorkPolicy, where that scales them.
     """
@@ -235,7 +234,7 @@ class ServeConfig:
     def proxies(self) -> Proxies:
         return Proxies.model_validate(self.content)
 
-    def _applications_of(self, builder: str, kind: type[Args]) -> tuple[Application[Args], ...]:
+    def _applications_of[Args: BaseModel](self, builder: str, kind: type[Args]) -> tuple[Application[Args], ...]:
         return tuple(_read_application(each, kind) for each in self.content["applications"] if each["import_path"] == builder)
 
 
@@ -247,7 +246,7 @@ def read_deployments(application: RawConfig) -> tuple[Deployment, ...]:
     return tuple(Deployment.of(each, application=name_of(application)) for each in application.get("deployments") or [])
 
 
-def _read_application(written: RawConfig, kind: type[Args]) -> Application[Args]:
+def _read_application[Args: BaseModel](written: RawConfig, kind: type[Args]) -> Application[Args]:
     args = written.get("args") or {}
     policy = Policy.model_validate(written.get("autoscaling_policy") or {})
     return Application(

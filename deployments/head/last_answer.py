@@ -9,7 +9,6 @@ import math
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import Generic, TypeVar
 
 from deployments.telemetry.logs import logger
 
@@ -17,10 +16,8 @@ log = logger(__name__)
 
 ANSWER_SECONDS = 1.0  # callers wait for an answer until this long after the query was sent; then they use the last value
 
-T = TypeVar("T")
 
-
-class CachedHeadQuery(Generic[T]):
+class CachedHeadQuery[T]:
     """Calls `ask`, a function that queries the head, and caches its last result in `value`. Only one call runs at a time.
 
     `unknown` is the placeholder that `value` holds until the first result arrives. Use an instance in one event loop only.

@@ -58,6 +58,6 @@ class PeerDeployment:
                 own_handle = copy.copy(serve.get_deployment_handle(name, app_name=API))
                 self._found.set_result(connect_handle(own_handle))
                 return
-            except (RayError, RayServeException, KeyError):  # KeyError: no such deployment
+            except RayError, RayServeException, KeyError:  # KeyError: no such deployment
                 time.sleep(POLL_SECONDS)
         self._found.set_exception(RayServeException("this process is in no cluster"))

@@ -74,7 +74,7 @@ class _ReplicaState:
         try:
             async with asyncio.timeout(ANSWER_SECONDS):
                 calls = await self.replica.get_queue_len(deadline_s=ANSWER_SECONDS)
-        except (RayError, TimeoutError):
+        except RayError, TimeoutError:
             self.silent_until = time.monotonic() + UNRESPONSIVE_SECONDS
         else:
             self.load = self.load.with_calls(calls + on_their_way, cost=cost)

@@ -2,9 +2,9 @@
 
 from collections import defaultdict
 from dataclasses import dataclass
+from typing import TypedDict
 
 from sqlalchemy import case, func, literal, select
-from typing_extensions import TypedDict
 
 from deployments.jobs.db.clock import Clock
 from deployments.jobs.db.database import Database

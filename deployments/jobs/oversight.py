@@ -1,9 +1,9 @@
 """List and count the jobs of all tenants for an operator, and pause or resume the queue."""
 
 from dataclasses import dataclass
+from typing import TypedDict
 
 from sqlalchemy import delete, func, select
-from typing_extensions import TypedDict
 
 from deployments.jobs.audit_log import AuditLog, NewAuditEntry
 from deployments.jobs.db.clock import Clock

@@ -7,11 +7,10 @@ and the rows remain after the job is deleted. A job belongs to the period in whi
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import Annotated, Any, NotRequired, cast
+from typing import Annotated, Any, NotRequired, TypedDict, cast
 
 from pydantic import Field
 from sqlalchemy import Select, func, select
-from typing_extensions import TypedDict
 
 from aiprod_components.errors import InvalidRequestError
 from deployments.jobs.analytics import DAY, EPOCH, HOUR

@@ -62,7 +62,7 @@ class TensorBytes:
 
         dense = torch.empty([self.shape[dim] for dim in self.order], dtype=self.dtype)
         self.write_to(dense.reshape(-1).view(torch.uint8).numpy())
-        return dense.permute(tuple(np.argsort(self.order)))
+        return dense.permute(np.argsort(self.order).tolist())
 
     def write_to(self, target: Any) -> None:
         """Write the bytes into an array of the same size."""

@@ -4,12 +4,10 @@ import asyncio
 from collections.abc import Callable
 from concurrent.futures import Future, InvalidStateError
 from contextlib import suppress
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
-async def await_thread(work: Future[T], *, on_cancel: Callable[[], None]) -> T:
+async def await_thread[T](work: Future[T], *, on_cancel: Callable[[], None]) -> T:
     """Return the result of `work`.
 
     If the awaiting task is cancelled, call `on_cancel`, which should tell the thread to stop. Then wait until the

@@ -5,7 +5,7 @@ and no replica starts until that build has ended. So `replica.py` is imported on
 """
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from deployments.config.settings import FamilyArgs, SharedArgs
 from deployments.fast_imports import without_gc
@@ -16,10 +16,8 @@ from deployments.messages.orders import CachedStep, Order
 if TYPE_CHECKING:
     from deployments.replica import replica
 
-R = TypeVar("R", bound="replica.Replica")
 
-
-class _Deployed(UnhealthyAfterShutdown, Generic[R]):
+class _Deployed[R: "replica.Replica"](UnhealthyAfterShutdown):
     """Declares the methods that Serve and the dispatcher call on a replica. `replica.Replica` implements and documents them."""
 
     _replica: R

@@ -151,14 +151,14 @@ class JobReporter:
             return False
         try:
             return answer.result(2 * ANSWER_SECONDS)
-        except (CancelledError, TimeoutError):
+        except CancelledError, TimeoutError:
             return False
 
     async def _ask(self) -> bool:
         try:
             async with asyncio.timeout(ANSWER_SECONDS):
                 return await (await self._dispatcher.handle()).is_over.remote(self._job.claim.id)
-        except (RayError, RayServeException, TimeoutError):
+        except RayError, RayServeException, TimeoutError:
             return False
 
     def _write_preview(self, frames: Any) -> None:

@@ -119,14 +119,14 @@ class SwappableStage:
         placed = family if self._vae_budget is None else replace(family, vae_budget=self._vae_budget)
         try:
             stage = make_stage(self.name, placed, device=self._device, ranks=self._ranks)
-        except (CheckpointError, ConfigError):
+        except CheckpointError, ConfigError:
             family.seen_files.check()  # a change explains the error, and passes
             raise
         try:
             _ = family.fingerprint
             family.seen_files.check()  # or results would be stored under the fingerprint of other weights
             warm_up(family, self.name, stage, device=self._device)
-        except (ConfigError, FileChangingError):
+        except ConfigError, FileChangingError:
             if isinstance(stage, SharedStage):
                 stage.close()
             raise

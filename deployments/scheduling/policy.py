@@ -19,7 +19,6 @@ Where a replica has several ranks, `ranks.py` divides the ranks among the calls,
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from typing import TypeVar
 
 from aiprod_components.stage_table import SAMPLING_STAGES
 from deployments.scheduling.state import Account, Device, History, Round, Served, Waiting, WholeJob
@@ -34,10 +33,8 @@ LINGER_SECONDS = 1.0  # how long a shared GPU may idle, in the expectation that 
 MIN_UNFAIR_SECONDS = 30.0
 UNFAIR_SWAPS = 10
 
-W = TypeVar("W", bound=Waiting)
 
-
-def choose(
+def choose[W: Waiting](
     calls: Sequence[W],
     history: History,
     device: Device,
@@ -67,7 +64,7 @@ def choose(
     return [first, *batchable], new_history
 
 
-def rank(calls: Sequence[W], history: History, *, now: float) -> list[W]:
+def rank[W: Waiting](calls: Sequence[W], history: History, *, now: float) -> list[W]:
     """Sort calls whose weights are loaded by class, tenant and urgency."""
     by_urgency = sorted(calls, key=lambda call: -_urgency(call, call.priority.head_start, now))
     return _sort_by_account(by_urgency, history)  # an account is a pair of a job class and a tenant
@@ -84,7 +81,7 @@ def charge(history: History, call: Waiting, *, seconds: float, now: float) -> Hi
     )
 
 
-def _rank_on(device: Device, calls: Sequence[W], history: History, *, now: float) -> list[W]:
+def _rank_on[W: Waiting](device: Device, calls: Sequence[W], history: History, *, now: float) -> list[W]:
     """Sort as `rank` does, but first by the urgency of the whole jobs that the device knows.
 
     Call by call, a job would queue again at each stage, and all jobs would end late together.
@@ -111,7 +108,7 @@ def _urgency(work: Waiting | WholeJob, head_start: float, now: float) -> float:
     return waited / work.expected if work.expected else math.inf
 
 
-def _sort_by_account(calls: list[W], history: History) -> list[W]:
+def _sort_by_account[W: Waiting](calls: list[W], history: History) -> list[W]:
     """Sort by class and tenant, and keep the order within each. No priority counts here."""
     if all(call.priority is calls[0].priority for call in calls):
         return calls  # as in the capacity planner, which asks millions of times
@@ -147,7 +144,7 @@ def level_leads(calls: Sequence[Waiting], history: History) -> History:
     return replace(history, leads=leads)
 
 
-def _choose_in_round(
+def _choose_in_round[W: Waiting](
     calls: list[W],
     history: History,
     device: Device,
@@ -169,7 +166,7 @@ def _choose_in_round(
     return list(_fill_round(ranked, history.round, device)), history
 
 
-def _drop_outranked(calls: list[W], *, now: float) -> list[W]:
+def _drop_outranked[W: Waiting](calls: list[W], *, now: float) -> list[W]:
     """Put a priority before loaded weights, unless another tenant would wait for the exchange."""
     if len({call.priority.tenant for call in calls}) > 1:
         return calls
@@ -186,7 +183,7 @@ def _is_in_round(call: Waiting, history: History, device: Device) -> bool:
     return call.job in history.round.jobs or (has_room and not is_ahead)
 
 
-def _prefer_loaded(calls: list[W], history: History, device: Device, *, now: float) -> list[W]:
+def _prefer_loaded[W: Waiting](calls: list[W], history: History, device: Device, *, now: float) -> list[W]:
     """Return the calls of the loaded stages, or those of the stage whose turn it is to be loaded."""
     loaded = [call for call in calls if call.stage_id not in device.unloaded]
     others = [call for call in calls if call.stage_id in device.unloaded]
@@ -203,7 +200,7 @@ def _prefer_loaded(calls: list[W], history: History, device: Device, *, now: flo
     return [call for call in others if call.stage_id == stage_id]
 
 
-def _fill_round(ranked: list[W], current: Round, device: Device) -> Iterator[W]:
+def _fill_round[W: Waiting](ranked: list[W], current: Round, device: Device) -> Iterator[W]:
     """Yield the calls that the round still admits, even if all of them share a step."""
     jobs = set(current.jobs)
     for call in ranked:

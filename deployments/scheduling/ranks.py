@@ -19,7 +19,7 @@ returned steps, and charges each step to its tenant with `policy.charge`.
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from aiprod_components.stages.distributed.subgroup_sizes import subgroup_sizes, subgroups_of
 from deployments.scheduling.policy import level_leads, rank
@@ -57,10 +57,7 @@ class RankedCall(Waiting, Protocol):
         ...
 
 
-R = TypeVar("R", bound=RankedCall)
-
-
-def assign_ranks(calls: Sequence[R], history: History, *, count: int, now: float) -> tuple[list[tuple[R, range]], History]:
+def assign_ranks[R: RankedCall](calls: Sequence[R], history: History, *, count: int, now: float) -> tuple[list[tuple[R, range]], History]:
     """Return the calls that begin a step now, each with its ranks. Also return the updated `history`.
 
     `calls` includes the calls that are computing. `history` records how much work each tenant has received. `count` is
@@ -74,7 +71,7 @@ def assign_ranks(calls: Sequence[R], history: History, *, count: int, now: float
     return [(call, ranks) for call, ranks in placed if not call.is_computing and busy.isdisjoint(ranks)], history
 
 
-def divide_ranks(calls: Sequence[R], history: History, *, count: int, now: float) -> list[tuple[R, int]]:
+def divide_ranks[R: RankedCall](calls: Sequence[R], history: History, *, count: int, now: float) -> list[tuple[R, int]]:
     """Return how many ranks each call of one class should have. Those that must wait are left out."""
     tenants = dict[str, list[_Allocation[R]]]()
     for call in rank(calls, history, now=now):
@@ -93,7 +90,7 @@ def divide_ranks(calls: Sequence[R], history: History, *, count: int, now: float
 
 
 @dataclass(eq=False)
-class _Allocation(Generic[R]):
+class _Allocation[R: RankedCall]:
     """The ranks that a call has been given so far. `needed` meet its deadline; None: no number does."""
 
     call: R
@@ -115,12 +112,12 @@ def _ranks_needed(call: RankedCall, sizes: Sequence[int], *, now: float) -> int 
     return next((size for size in sizes if rank_seconds / size <= DEADLINE_FRACTION * left), sizes[-1])
 
 
-def _by_deadline(allocation: _Allocation[R]) -> tuple[bool, bool, float]:
+def _by_deadline[R: RankedCall](allocation: _Allocation[R]) -> tuple[bool, bool, float]:
     """Put a lost deadline behind those that can be met, or it would make them late as well."""
     return math.isinf(allocation.call.due), allocation.needed is None, allocation.call.due
 
 
-def _served(allocations: Sequence[_Allocation[R]]) -> tuple[float, float]:
+def _served[R: RankedCall](allocations: Sequence[_Allocation[R]]) -> tuple[float, float]:
     """Return a tenant's ranks for its weight, and what decides between equal ones.
 
     Tenants without a rank stay in the policy's order. For the others that order would move videos at every step.
@@ -130,14 +127,14 @@ def _served(allocations: Sequence[_Allocation[R]]) -> tuple[float, float]:
     return held / allocations[0].call.priority.weight, oldest
 
 
-def _next_to_grow(allocations: Sequence[_Allocation[R]], spare: int) -> _Allocation[R] | None:
+def _next_to_grow[R: RankedCall](allocations: Sequence[_Allocation[R]], spare: int) -> _Allocation[R] | None:
     """Return the share of a tenant that gets more of the spare ranks, or None if none can."""
     fitting = [allocation for allocation in allocations if 0 < allocation.growth <= spare]
     lacking = (allocation for allocation in fitting if allocation.size < (allocation.needed or allocation.sizes[-1]))
     return next(lacking, None) or min(fitting, key=lambda allocation: allocation.size, default=None)
 
 
-def _assign_subgroups(sized: Sequence[tuple[R, int]], busy: set[int], *, count: int) -> list[tuple[R, range]]:
+def _assign_subgroups[R: RankedCall](sized: Sequence[tuple[R, int]], busy: set[int], *, count: int) -> list[tuple[R, range]]:
     """Give each call a subgroup of its size. The largest choose first, so that all find one."""
     taken = set[int]()
     placed = list[tuple[R, range]]()

@@ -2,9 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
 @dataclass(frozen=True)
@@ -50,7 +48,7 @@ def routing_key(load: Load, demand: Demand) -> tuple[bool, float, bool, int, int
     return load.calls > 0, load.work, demand.place in load.unloaded, len(demand.loras - load.loras), load.calls
 
 
-def divide_replicas(replicas: Sequence[T], *, caller: int, callers: int) -> tuple[list[T], list[T]]:
+def divide_replicas[T](replicas: Sequence[T], *, caller: int, callers: int) -> tuple[list[T], list[T]]:
     """Return a caller's own replicas and the others', each in the order in which it takes them.
 
     Callers that choose at the same moment do not see each other's calls. So each begins with its own share,

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from tempfile import TemporaryFile
-from typing import IO, Any, TypeVar
+from typing import IO, Any
 
 from pydantic import BaseModel, ValidationError
 
@@ -47,8 +47,6 @@ BYTES = "application/octet-stream"
 MAX_RESULTS = 100  # results per page
 MAX_UPLOADS = 16  # concurrent uploads per tenant
 MAX_FILENAME_LENGTH = 255  # max characters of a file's name
-
-Fields = TypeVar("Fields", bound=BaseModel)
 
 
 class BatchService:
@@ -109,7 +107,7 @@ class BatchService:
             self._storage.artifacts.put(batch_file_key(file.id), stored)
         try:
             return file_object(self._storage.files.create(file, self._seconds_of(form.expires_after)))
-        except (QuotaError, StorageFullError):  # another upload has taken the space
+        except QuotaError, StorageFullError:  # another upload has taken the space
             self._storage.artifacts.delete(batch_file_key(file.id))
             raise
 
@@ -187,7 +185,7 @@ class BatchService:
         return {"object": "list", "data": found if batch.ended_at is None else []}
 
 
-def _validate(model: type[Fields], fields: Mapping[str, Any]) -> Fields:
+def _validate[Fields: BaseModel](model: type[Fields], fields: Mapping[str, Any]) -> Fields:
     try:
         return model.model_validate(fields)
     except ValidationError as error:

@@ -7,10 +7,9 @@ import asyncio
 import re
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Annotated
+from typing import Annotated, TypedDict
 
 from pydantic import Field
-from typing_extensions import TypedDict
 
 from aiprod_components.errors import InvalidRequestError
 from deployments.jobs.db.threads import in_database_thread

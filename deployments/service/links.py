@@ -8,10 +8,9 @@ import hmac
 import math
 import re
 import time
-from typing import Annotated, Literal
+from typing import Annotated, Literal, TypedDict
 
 from pydantic import BaseModel, Field
-from typing_extensions import TypedDict
 
 from aiprod_components.errors import ExpiredLinkError, InvalidLinkError
 from deployments.service.auth import Authenticator, Caller, Link

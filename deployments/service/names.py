@@ -5,10 +5,9 @@ nothing. So a client whose user types the names, such as the command line, check
 """
 
 from collections.abc import Collection, Iterable, Iterator
-from typing import Annotated
+from typing import Annotated, TypedDict
 
 from pydantic import BaseModel, Field
-from typing_extensions import TypedDict
 
 from aiprod_components.errors import AiprodError, InvalidRequestError, NotFoundError, shown
 from aiprod_components.names import find_id, find_look_alikes, suggest_name

@@ -1,19 +1,15 @@
 """Paginate lists of videos, files or batches: check the parameters, and build the response."""
 
 from collections.abc import Mapping
-from typing import Generic, Literal, TypeVar
-
-from typing_extensions import TypedDict
+from typing import Literal, TypedDict
 
 from aiprod_components.errors import InvalidRequestError, shown
 
 DEFAULT_PAGE_SIZE = 20  # default number of items per page
 MAX_PAGE_SIZE = 100  # max items per page
 
-Item = TypeVar("Item", bound=Mapping[str, object])
 
-
-class Page(TypedDict, Generic[Item]):
+class Page[Item: Mapping[str, object]](TypedDict):
     """One page of a list, sorted by creation time.
 
     To get the next page, pass `last_id` as `after`. That id keeps working for a week after its item is deleted.
@@ -36,7 +32,7 @@ def check_page(after: str | None, limit: int, order: str = "desc", *, max_limit:
         raise InvalidRequestError(f"after must be a page's last_id, got {shown(after)}", field="after")
 
 
-def page_of(items: list[Item], *, has_more: bool) -> Page[Item]:
+def page_of[Item: Mapping[str, object]](items: list[Item], *, has_more: bool) -> Page[Item]:
     return {
         "object": "list",
         "data": items,

@@ -7,9 +7,7 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 from http.client import responses
-from typing import NotRequired
-
-from typing_extensions import TypedDict
+from typing import NotRequired, TypedDict
 
 from aiprod_components import errors
 from deployments.failures import Failure, failure_of, requested_pause

@@ -3,10 +3,9 @@
 import math
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping
-from typing import Annotated, Any, Literal, cast
+from typing import Annotated, Any, Literal, TypedDict, cast
 
 from pydantic import Field
-from typing_extensions import TypedDict
 
 from aiprod_components.errors import ConflictError, InvalidRequestError, ModerationError, NotFoundError, shown
 from aiprod_components.families.base import Family, listing_loras_once

@@ -45,7 +45,7 @@ class Streams:
 
     async def read(
         self, job: Job, changes: AsyncIterator[Job | None], *, offset: int, length: int | None, as_file_ranges: bool = False
-    ) -> AsyncGenerator[Piece, None]:
+    ) -> AsyncGenerator[Piece]:
         """Yield up to `length` bytes of a job's stream, from `offset` on. If `offset` is the stream's end, yield one empty piece.
 
         `changes` yields the job whenever it changes, or None once it is deleted. If `as_file_ranges` is true, a large piece
@@ -78,7 +78,7 @@ class Streams:
         if offset == file_start:
             yield Piece(b"", offset, media_type)
 
-    async def _files(self, job: Job, changes: AsyncIterator[Job | None]) -> AsyncGenerator[tuple[str, int, str], None]:
+    async def _files(self, job: Job, changes: AsyncIterator[Job | None]) -> AsyncGenerator[tuple[str, int, str]]:
         """Yield key, size and media type of each file of the stream. A job is completed only when all of its parts are there."""
         number = 0
         media_type = ""

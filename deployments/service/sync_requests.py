@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncGenerator, Coroutine
 from contextlib import asynccontextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 from aiprod_components.errors import AiprodError, NotFoundError, UnwatchedError
 from deployments.service.auth import Caller
@@ -13,7 +13,6 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-T = TypeVar("T")
 
 _detached: set["asyncio.Task[Any]"] = set()  # keeps background tasks alive: the event loop holds tasks only weakly
 
@@ -21,7 +20,7 @@ _detached: set["asyncio.Task[Any]"] = set()  # keeps background tasks alive: the
 @asynccontextmanager
 async def create_for_waiting_client(
     service: VideoService, body: Body, *, caller: Caller, idempotency_key: str | None
-) -> AsyncGenerator[Created, None]:
+) -> AsyncGenerator[Created]:
     """Create a video job, and yield it. The caller waits for the job inside the `async with` block.
 
     With an idempotency key, the job continues whatever happens to the request, since the client's retry will find the job.
@@ -46,7 +45,7 @@ async def create_for_waiting_client(
 
         try:
             yield await asyncio.shield(creating)
-        except (asyncio.CancelledError, GeneratorExit):
+        except asyncio.CancelledError, GeneratorExit:
             await cancel()
             raise
         except Exception as error:
@@ -58,7 +57,7 @@ async def create_for_waiting_client(
             raise UnwatchedError(f"video {video_id} was created, but waiting for it failed; poll GET /v1/videos/{video_id}") from error
 
 
-def _detach(work: Coroutine[Any, Any, T]) -> "asyncio.Task[T]":
+def _detach[T](work: Coroutine[Any, Any, T]) -> "asyncio.Task[T]":
     """Start a task that runs to its end even if the client's request is cancelled."""
     task = asyncio.create_task(work)
     _detached.add(task)

@@ -273,7 +273,7 @@ class VideoService:
             await end()  # an operator has just retried it
         return {"id": job.id, "object": "video.deleted", "deleted": True}
 
-    async def watch(self, video_id: str, *, caller: Caller, previews: bool = True) -> AsyncGenerator[Event, None]:
+    async def watch(self, video_id: str, *, caller: Caller, previews: bool = True) -> AsyncGenerator[Event]:
         """Yield the job's status now and at every change, and previews. Ends after a final status."""
         with self.reserve_stream(caller):
             async with aclosing(self.events(video_id, caller=caller, previews=previews)) as events:
@@ -294,7 +294,7 @@ class VideoService:
         finally:
             self._streams[holder] -= 1
 
-    async def events(self, video_id: str, *, caller: Caller, previews: bool = True) -> AsyncGenerator[Event, None]:
+    async def events(self, video_id: str, *, caller: Caller, previews: bool = True) -> AsyncGenerator[Event]:
         """Yield the events of `watch`, for callers that have reserved a stream."""
         job: Job | None = await self._find_job(video_id, caller)
         if previews:
@@ -367,7 +367,7 @@ class VideoService:
 
     async def stream(
         self, video_id: str, *, caller: Caller, offset: int = 0, length: int | None = None, as_file_ranges: bool = False
-    ) -> AsyncGenerator[Piece, None]:
+    ) -> AsyncGenerator[Piece]:
         """Yield a video's bytes as they are made. See `Streams.read`."""
         streams = Streams(self._storage.artifacts, self.content_of, must_be_checked=self._args.checks_frames)
         with self.reserve_stream(caller):
@@ -471,7 +471,7 @@ class VideoService:
         key = preview_key(job.id, job.attempt, is_checked=self._args.checks_frames)
         try:
             return await in_store_thread(self._storage.artifacts.get, key, seconds=PREVIEW_SECONDS)
-        except (MissingArtifactError, StoreUnavailableError):  # a missing preview must not end the stream
+        except MissingArtifactError, StoreUnavailableError:  # a missing preview must not end the stream
             return None
 
 

@@ -92,7 +92,7 @@ class Watcher:
                 self._notified.discard(job_id)
                 self._unpolled.discard(job_id)
 
-    async def changes(self, job: Job) -> AsyncGenerator[Job | None, None]:
+    async def changes(self, job: Job) -> AsyncGenerator[Job | None]:
         """Yield each new version of the job that is seen, and the job again when its queue position or hold changes. None: it was deleted.
 
         Raises DatabaseUnavailableError when jobs could not be read for TIMEOUT_SECONDS.

@@ -53,7 +53,7 @@ def _api_args(config: Path) -> ApiArgs:
     try:
         (api,) = [each for each in content["applications"] if each["import_path"] == API_BUILDER]
         return ApiArgs.model_validate(api["args"])
-    except (LookupError, TypeError, ValueError, ValidationError):
+    except LookupError, TypeError, ValueError, ValidationError:
         from deployments.config.serve_config import read_config
 
         return read_config(config)[0].api.args

@@ -27,7 +27,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from itertools import chain
 from pathlib import Path
-from typing import IO, Any, TypeVar
+from typing import IO, Any
 from urllib.parse import urlsplit
 
 import obstore
@@ -82,8 +82,6 @@ OWN_KEY = re.compile(
 # Thread pools for syncing local files to disk, and for deleting.
 _syncing = ThreadPoolExecutor(32, "sync")
 _deleting = ThreadPoolExecutor(2 * DELETES_AT_ONCE, "delete")
-
-T = TypeVar("T")
 
 
 def job_folder(job: str) -> str:
@@ -259,7 +257,7 @@ class ArtifactStore:
         """Delete files. Missing ones are no error."""
         self._ask_each(self._delete_one, keys)
 
-    def _ask_each(self, ask: Callable[[str], T], names: Sequence[str]) -> list[T]:
+    def _ask_each[T](self, ask: Callable[[str], T], names: Sequence[str]) -> list[T]:
         """Make a request for each name. A bucket gets them side by side."""
         run = _deleting.map if self._folder is None else map
         # In groups, so that a client's deletion does not wait behind all the keys of a sweep.

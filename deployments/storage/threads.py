@@ -8,19 +8,17 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
 from functools import partial
-from typing import TypeVar
 
 from aiprod_components.errors import StoreUnavailableError
 
 THREADS = 32  # many, because they mostly wait for I/O
 WAIT_SECONDS = 120.0  # default timeout: enough for the largest upload over a slow line
 
-T = TypeVar("T")
 
 _threads = ThreadPoolExecutor(THREADS, "artifact-store")
 
 
-async def in_store_thread(call: Callable[..., T], /, *arguments: object, seconds: float | None = WAIT_SECONDS) -> T:
+async def in_store_thread[T](call: Callable[..., T], /, *arguments: object, seconds: float | None = WAIT_SECONDS) -> T:
     """Run `call(*arguments)` in the artifact store's thread pool, and return the result.
 
     Raises StoreUnavailableError after a timeout of `seconds` (None: no timeout). Waiting for a free thread counts too.

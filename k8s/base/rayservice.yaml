@@ -33,7 +33,7 @@ spec:
     # As Go writes it, so that a controller's update of the metadata does not count as a new spec.
     status: {loadBalancer: {}}
   rayClusterConfig:
-    rayVersion: 2.60.0
+    rayVersion: 2.61.0
     # Ray's ports need a token, because replicas execute pickled calls. KubeRay creates one for each cluster.
     authOptions:
       mode: token

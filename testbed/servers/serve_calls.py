@@ -55,7 +55,7 @@ class Call:
         try:
             result = getattr(self._process.instance, request.method)(*request.arguments, **named)
             return await result if asyncio.iscoroutine(result) else result
-        except (RayError, RayServeException):
+        except RayError, RayServeException:
             raise  # which is how a test lets the call itself fail
         except Exception as error:
             cause = cloudpickle.loads(cloudpickle.dumps(error))
@@ -106,7 +106,7 @@ class Response:
         self.is_fetched = True
         try:
             return (yield from _resolve(self).__await__())
-        except (asyncio.CancelledError, TaskCancelledError):
+        except asyncio.CancelledError, TaskCancelledError:
             if self._is_cancelled:
                 raise RequestCancelledError from None
             raise

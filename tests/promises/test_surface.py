@@ -34,7 +34,7 @@ def find_losses() -> list[str]:
 def can_import(path: str) -> bool:
     try:
         resolve_name(path)
-    except (ImportError, AttributeError):
+    except ImportError, AttributeError:
         return False
     return True
 

@@ -1,6 +1,5 @@
 """Start every test run alike, whatever shell, machine or job started it."""
 
-import ast
 import atexit
 import os
 import re
@@ -9,8 +8,6 @@ import signal
 import sys
 import tempfile
 import time
-from contextlib import suppress
-from typing import Any
 
 from tests.support.nobody import NOBODY
 
@@ -55,19 +52,3 @@ def settle() -> None:
     os.umask(0o022)
     # A shell starts `command &` deaf to Ctrl-C, and children inherit that.
     signal.signal(signal.SIGINT, signal.default_int_handler)
-
-
-def parse_beside_others() -> None:
-    """Parse once more where Python 3.11 fails because another thread parses too, as it does to print a traceback.
-
-    pytest parses the file of a failure, and its whole run would end.
-    """
-    parse = ast.parse
-
-    def patiently(*arguments: Any, **named: Any) -> Any:
-        for _ in range(9):
-            with suppress(SystemError):
-                return parse(*arguments, **named)
-        return parse(*arguments, **named)
-
-    ast.parse = patiently

@@ -164,4 +164,4 @@ def work_of(model: Model, columns: Columns) -> list[float]:
             alone = whole * visit.seconds + float(np.clip(cancelled - begin, 0.0, visit.seconds).sum())
             work[visit.queue_index] += alone * (1 - visit.shared + visit.shared / min(queue.batch, queue.accepts))
             occupancy[visit.queue_index] += whole * (visit.seconds + visit.host) / queue.accepts
-    return list(map(max, work, occupancy))
+    return list(map(max, work, occupancy, strict=True))

@@ -77,7 +77,7 @@ def default_report_path(usual: Path) -> Path:
 def _is_unedited(path: Path) -> bool:
     try:
         record = dict(json.loads(path.read_bytes()))
-    except (OSError, TypeError, ValueError):
+    except OSError, TypeError, ValueError:
         return False
     return record.pop("checksum", None) == _checksum(record)
 

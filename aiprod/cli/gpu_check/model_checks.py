@@ -10,7 +10,7 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import asdict, replace
 from functools import cached_property, partial
 from time import perf_counter
-from typing import Any, TypeVar
+from typing import Any
 
 import torch
 from torch import Tensor
@@ -32,8 +32,6 @@ from aiprod_components.local import NoProgress
 from aiprod_components.plan import Plan, Step, fill
 from aiprod_components.stages import make_stage, stages_of
 from aiprod_components.stages.vae_memory import budget_of_replica, total_memory
-
-T = TypeVar("T")
 
 OTHER_PROMPT = "a big red ball bounces on a navy background"  # for the warm video; a new prompt, so that no cached result is reused
 LONGER_PROMPT = f"{OTHER_PROMPT}, while the camera slowly moves closer and the light fades"  # to time a new prompt length
@@ -157,7 +155,7 @@ class ModelChecks:
         return Measured("\n".join([f"{seconds:.1f} s; the allocator ran out of memory {refusals} times", *lines]), figures)
 
 
-def _watch_steps(plan: Plan, stages: DeviceStages, watch: Callable[[], AbstractContextManager[T]]) -> dict[str, T]:
+def _watch_steps[T](plan: Plan, stages: DeviceStages, watch: Callable[[], AbstractContextManager[T]]) -> dict[str, T]:
     """Run each step inside of a new context manager, and return what these have yielded."""
     results: dict[str, Any] = {}
     watched: dict[str, T] = {}

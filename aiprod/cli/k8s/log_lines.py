@@ -84,7 +84,7 @@ def _deployment_filter(service: Service, name: str) -> RecordFilter:
         try:
             fields = json.loads(record)
             return (fields["application"], fields["deployment"]) in deployments
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             return False
 
     return is_wanted

@@ -144,7 +144,7 @@ def _ask_dispatchers() -> "list[DrainState] | None":
 
     try:
         return serve.get_deployment_handle(DISPATCHER, app_name=API).broadcast("drain_state").results(timeout_s=5)
-    except (KeyError, DeploymentUnavailableError):  # there is none; one that starts reads the order before it claims
+    except KeyError, DeploymentUnavailableError:  # there is none; one that starts reads the order before it claims
         return []
-    except (RayError, RayServeException, TimeoutError):
+    except RayError, RayServeException, TimeoutError:
         return None

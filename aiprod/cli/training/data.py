@@ -7,7 +7,7 @@ from contextlib import closing, contextmanager
 from dataclasses import asdict
 from functools import lru_cache, partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
@@ -28,8 +28,6 @@ if TYPE_CHECKING:
     from aiprod.training.data.check import Clip
     from aiprod.training.data.rows import Row
 
-T = TypeVar("T")
-R = TypeVar("R")
 
 COLUMNS = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())  # the layout of the progress bar
 
@@ -240,7 +238,7 @@ def _translate(
         return {} if captioner is None else translate_captions(rows, captioner, wanted=wanted, watch=watch)
 
 
-def _on_workers(
+def _on_workers[T, R](
     workers: int, work: Callable[[Sequence[T]], R], clips: Sequence[T], *, runs_model: bool, watch: Callable[[int], None]
 ) -> list[R]:
     """Run `work` on shards of the clips with Ray Data, and return each shard's result."""

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from aiprod.cli.interrupts import killed_if_stuck
 from aiprod.cli.training.data import TerminalWatcher
@@ -10,10 +10,8 @@ from aiprod.cli.training.data import TerminalWatcher
 if TYPE_CHECKING:
     from aiprod.training.finetune.dataset import Watcher
 
-T = TypeVar("T")
 
-
-def supervised(plan_and_train: Callable[["Watcher"], T]) -> T:
+def supervised[T](plan_and_train: Callable[["Watcher"], T]) -> T:
     """Call `plan_and_train` with a watcher that shows progress and reports hangs, and return the result.
 
     If a damaged clip or cache file makes `plan_and_train` fail, it is called again. It then leaves out the clip, or

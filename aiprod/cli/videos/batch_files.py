@@ -101,6 +101,6 @@ def _identity(path: Path) -> tuple[int, int] | None:
     """Return what all names of one file have in common, or None if there is no file."""
     try:
         status = path.stat()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return status.st_dev, status.st_ino

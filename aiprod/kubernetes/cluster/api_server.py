@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future
 from decimal import Decimal
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import yaml
 
@@ -38,7 +38,6 @@ STATUS_HINTS = {  # advice that is added to the error message, by HTTP status
 }
 
 Object = dict[str, Any]  # a Kubernetes object as JSON
-Result = TypeVar("Result")
 
 
 class KubernetesError(RuntimeError):
@@ -177,7 +176,7 @@ class ApiServer:
                 self._warn(f"warning: {warning.removeprefix('299 - ')}")
         return response
 
-    def _in_time(self, request: Callable[[], Result]) -> Result:
+    def _in_time[Result](self, request: Callable[[], Result]) -> Result:
         """Make a request for which the package has no time limit, in a thread that is left behind if it takes too long."""
         answer: Future[Result] = Future()
 
@@ -207,7 +206,7 @@ def _message(body: str) -> str:
     """Return the message of the API server's Status, or the beginning of what a proxy sent in its place."""
     try:
         return json.JSONDecoder().raw_decode(body)[0]["message"]
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return body[:300]
 
 

@@ -268,7 +268,7 @@ class Service:
                 for deployment in application.get("deployments") or []
                 if stage in (deployment["name"], *application.get("args", {}).get("stages", ()))
             }
-        except (yaml.YAMLError, AttributeError, KeyError, TypeError):  # a broken config is a reason to read logs
+        except yaml.YAMLError, AttributeError, KeyError, TypeError:  # a broken config is a reason to read logs
             return {}
 
     def pools_of(self, stage: str) -> list[str]:

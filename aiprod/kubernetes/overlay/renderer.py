@@ -206,7 +206,7 @@ def _is_edited(path: Path) -> bool:
         return False
     try:
         return CHECKSUM + _checksum(text) not in text
-    except (yaml.YAMLError, TypeError):  # keys that are no texts cannot be sorted
+    except yaml.YAMLError, TypeError:  # keys that are no texts cannot be sorted
         return True
 
 
@@ -214,7 +214,7 @@ def _says(path: Path, text: str) -> bool:
     """Return whether a file has these documents, however a formatter has written them."""
     try:
         written = list(yaml.load_all(path.read_bytes(), FAST_LOADER))
-    except (FileNotFoundError, yaml.YAMLError):
+    except FileNotFoundError, yaml.YAMLError:
         return False
     return written == list(yaml.load_all(text, FAST_LOADER))
 

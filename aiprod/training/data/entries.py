@@ -26,7 +26,7 @@ def is_cached(file: Path) -> bool:
     try:
         with safe_open(file, "pt"):
             return True
-    except (FileNotFoundError, SafetensorError):
+    except FileNotFoundError, SafetensorError:
         return False
 
 

@@ -144,7 +144,7 @@ def _read_cached_inspection(digest: str, inspection_cache: Path | None) -> Inspe
         return None
     try:
         record = json.loads((inspection_cache / f"{digest}.json").read_text())
-    except (OSError, ValueError):  # also one that a killed command left incomplete
+    except OSError, ValueError:  # also one that a killed command left incomplete
         return None
     return Inspection(digest, VideoFileInfo(**record["film"]), tuple(record["cuts"]), **record.get("defects", {}))
 

@@ -12,14 +12,10 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
-R = TypeVar("R")
 
 
 @contextmanager
-def prefetching(read: Callable[[T], R], items: Iterable[T], *, threads: int) -> Iterator[Iterator[tuple[T, Future[R]]]]:
+def prefetching[T, R](read: Callable[[T], R], items: Iterable[T], *, threads: int) -> Iterator[Iterator[tuple[T, Future[R]]]]:
     """Run `read` on the items in background threads, and provide an iterator of (item, future) pairs in the items' order.
 
     At most `threads` items are read ahead of the one that the caller is using.
@@ -41,7 +37,7 @@ def prefetching(read: Callable[[T], R], items: Iterable[T], *, threads: int) -> 
         pool.shutdown(cancel_futures=True)
 
 
-class Prefetcher(Generic[R]):
+class Prefetcher[R]:
     """Provides training batches by their number, and can build them ahead of time.
 
     `draw` builds the batch with a given number. It may run in any thread, so it must not use the device or the

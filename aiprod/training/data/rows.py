@@ -392,7 +392,7 @@ def _with_parts(rows: Sequence[Row], records: Sequence[Record], table: Path) -> 
             row, error=f"has several parts by the column {', '.join(own)} of {printable_name(table.name)}, which is not read; {way_out}"
         )
 
-    return list(map(completed, rows, cells))
+    return list(map(completed, rows, cells, strict=True))
 
 
 def _files_of(records: Sequence[Record], folder: Path, folders: FileFinder) -> dict[str, Path]:

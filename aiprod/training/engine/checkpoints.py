@@ -150,5 +150,5 @@ def _has_right_sums(file: Path, stamp: tuple[int, ...]) -> bool:
             return archive.testzip() is None
     except PermissionError:  # which is no damage
         raise
-    except (zipfile.BadZipFile, zlib.error, EOFError, OSError, RuntimeError, ValueError):
+    except zipfile.BadZipFile, zlib.error, EOFError, OSError, RuntimeError, ValueError:
         return False

@@ -7,7 +7,7 @@ sum, so a run's result does not depend on the number of ranks. In a single proce
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import nullcontext
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import torch
 import torch.distributed as dist
@@ -15,8 +15,6 @@ from torch import Tensor, nn
 from torch.nn.parallel import DistributedDataParallel
 
 from aiprod_components.devices.cores import cap_threads
-
-T = TypeVar("T")
 
 
 def count_ranks() -> int:
@@ -32,7 +30,7 @@ def is_rank_zero() -> bool:
     return own_rank() == 0
 
 
-def own_shard(items: Sequence[T]) -> Sequence[T]:
+def own_shard[T](items: Sequence[T]) -> Sequence[T]:
     """Return this rank's shard of the items."""
     return items[own_rank() :: count_ranks()]
 
@@ -57,7 +55,7 @@ def set_threads(threads: int) -> None:
     torch.set_num_threads(max(cap_threads(threads) // ranks_here, 1))
 
 
-def all_gather_items(items: Sequence[T]) -> list[T]:
+def all_gather_items[T](items: Sequence[T]) -> list[T]:
     """Gather the items of all ranks into one list, on every rank. The items must be small and picklable."""
     if count_ranks() == 1:
         return list(items)

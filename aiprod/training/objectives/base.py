@@ -11,7 +11,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from copy import deepcopy
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Generic, Literal, TypeVar
+from typing import Any, Literal
 
 import torch
 from pydantic import Field, PositiveInt
@@ -77,11 +77,7 @@ class Workspace:
     output: Path  # the trained weights are written here
 
 
-R = TypeVar("R", bound=BaseRecipe)
-M = TypeVar("M", bound=nn.Module)
-
-
-class Objective(Generic[R, M]):
+class Objective[R: BaseRecipe, M: nn.Module]:
     """Holds a network, computes its loss, and writes the trained weights.
 
     Several ranks divide the batches of a step among them, and rank 0 writes the result. At each checkpoint, rank 0

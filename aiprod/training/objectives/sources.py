@@ -6,30 +6,28 @@ One implementation reads the user's clips (`pretrain/sources.py`). Another rende
 import random
 from collections.abc import Sequence
 from functools import cached_property
-from typing import NamedTuple, Protocol, TypeVar, runtime_checkable
+from typing import NamedTuple, Protocol, runtime_checkable
 
 from jaxtyping import Float, UInt8
 from torch import Tensor
 
 from aiprod_components.values import VideoShape
 
-T_co = TypeVar("T_co", covariant=True)
-
 Pixels = UInt8[Tensor, "B T H W 3"]
 Waveforms = Float[Tensor, "B 2 N"]  # stereo waveforms
 
 
-class Source(Protocol[T_co]):
+class Source[T](Protocol):
     """Gives an objective its batches."""
 
-    def draw(self, number: int, rng: random.Random) -> T_co:
+    def draw(self, number: int, rng: random.Random) -> T:
         """Return the training batch with this number.
 
         The batch depends only on `number` and `rng`, so a resumed run draws the same batches.
         """
         ...
 
-    def held_out(self) -> Sequence[T_co]:
+    def held_out(self) -> Sequence[T]:
         """Return the validation batches, which `draw` never returns. They are the same on every call."""
         ...
 

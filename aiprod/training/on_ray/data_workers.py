@@ -11,14 +11,11 @@ from dataclasses import dataclass
 from functools import partial
 from math import ceil
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from aiprod.training.on_ray.worker_cluster import MAX_WORKER_FAILURES, enter_directory, worker_cluster
 from aiprod_components.errors import AiprodError, ConfigError, UnavailableError
 from aiprod_components.extras import install_command
-
-T = TypeVar("T")
-R = TypeVar("R")
 
 # The max number of clips per task. Large shards save time, since each task loads the model anew.
 # But if a worker is lost, its whole shard is repeated.
@@ -36,7 +33,7 @@ class DataWorkers:
     workers: int
     runs_model: bool
 
-    def __call__(self, work: Callable[[Sequence[T]], R], items: Sequence[T]) -> Generator[tuple[Sequence[T], R]]:
+    def __call__[T, R](self, work: Callable[[Sequence[T]], R], items: Sequence[T]) -> Generator[tuple[Sequence[T], R]]:
         if not items:
             return
         try:

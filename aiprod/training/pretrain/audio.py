@@ -54,7 +54,7 @@ class AudioStore:
             with safe_open(self._file(span), "pt") as file:
                 return not file.get_slice("samples").get_shape()[1]
         # A missing or broken cache file does not count here: `read` reports it, and the audio is then cached again.
-        except (FileNotFoundError, SafetensorError):
+        except FileNotFoundError, SafetensorError:
             return False
 
     def missing(self, spans: Sequence[Span]) -> list[Span]:

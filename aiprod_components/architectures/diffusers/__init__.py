@@ -27,7 +27,7 @@ def _is_untuned(weights: str) -> bool:
     try:
         folder, _ = open_folder(weights)
         return find_kind(folder, read_json(folder / INDEX)) is None
-    except (CheckpointError, OSError):
+    except CheckpointError, OSError:
         return False
 
 

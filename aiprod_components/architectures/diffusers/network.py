@@ -231,7 +231,7 @@ def _exchange(own: Predicted, group: dist.ProcessGroup) -> tuple[Predicted, Pred
     """Return the predictions of both halves of the ranks, each with what it remembers."""
     samples = _of_both_halves(own.sample, group)
     computed = (None, None) if own.computed is None else map(_as_computed, _of_both_halves(own.computed.other_blocks[0], group))
-    first, second = map(Predicted, samples, computed)
+    first, second = map(Predicted, samples, computed, strict=True)
     return first, second
 
 

@@ -6,15 +6,13 @@ lacks these layers, so they must be added before the checkpoint is loaded.
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 import torch
 from torch import Tensor, nn
 
 from aiprod_components.architectures.diffusers.sparsity import VSA, SparseConfig
 from aiprod_components.errors import CheckpointError
-
-T = TypeVar("T", bound=Tensor)
 
 
 class UnquantizedLinear(nn.Linear):
@@ -40,7 +38,7 @@ class SparseLayers:
         if self.sparse.sparsity and (keys is None or self._are_among(keys)):
             self._add_to(network)
 
-    def fit(self, network: nn.Module, stored: Mapping[str, T]) -> dict[str, T]:
+    def fit[T: Tensor](self, network: nn.Module, stored: Mapping[str, T]) -> dict[str, T]:
         """Prepare the network for loading `stored`, the checkpoint's tensors, by adding the layers that the checkpoint has.
 
         Return the tensors to load, under the network's names. Raises CheckpointError.

@@ -7,9 +7,6 @@ Checkpoints store that layer under various names, which this module maps to one 
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -53,7 +50,7 @@ class SparseConfig:
     method: SparseMethod
     sparsity: float
 
-    def select(self, stored: Mapping[str, T]) -> dict[str, T]:
+    def select[T](self, stored: Mapping[str, T]) -> dict[str, T]:
         """Return the checkpoint's tensors to load, with the added layers renamed to the network's names."""
         method = self.method
         if not self.sparsity:

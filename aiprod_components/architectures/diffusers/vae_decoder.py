@@ -150,7 +150,7 @@ class TiledVAE:
         self._round: Iterator[Tensor] = iter(())
 
     @torch.inference_mode()
-    def stream(self, latents: TensorTree, window: Window) -> Generator[Float[Tensor, "1 C t H W"], None, None]:
+    def stream(self, latents: TensorTree, window: Window) -> Generator[Float[Tensor, "1 C t H W"]]:
         """Yield the frames of one tile."""
         (whole, *args), kwargs = latents.open(self._device)
         tile = whole[..., window[0], window[1]]

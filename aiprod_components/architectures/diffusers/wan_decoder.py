@@ -110,7 +110,7 @@ def stream_frames(vae: Any, latents: Float[Tensor, "1 C T h w"]) -> Iterator[Flo
         yield from islice(_decode(vae, copy.deepcopy(vae.decoder).bfloat16(), latents), done, None)
 
 
-def _decode(vae: Any, decoder: WanDecoder, latents: Tensor) -> Generator[Tensor, None, None]:
+def _decode(vae: Any, decoder: WanDecoder, latents: Tensor) -> Generator[Tensor]:
     patch = vae.config.patch_size or 1
     frame_cache: list[Tensor | None] = [None] * len(decoder.causal)
     for latent in vae.post_quant_conv(latents).split(1, dim=2):

@@ -8,7 +8,7 @@ import json
 import re
 from collections.abc import Collection, Mapping
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from aiprod_components.errors import CheckpointError, repair_hint
 from aiprod_components.families.fingerprint import NamedFiles, files_below, files_in
@@ -17,7 +17,6 @@ from aiprod_components.hub.cache import are_of_two_versions
 from aiprod_components.models.tensor_file import TensorFile
 
 Config = dict[str, Any]
-T = TypeVar("T")
 
 LICENCE_FILES = ("LICENSE", "LICENSE.txt", "LICENSE.md")  # the names that a licence file may have
 UNKNOWN_LICENCE = "not said in the checkpoint's folder; see the terms under which it was published"
@@ -267,7 +266,7 @@ def _check_config(part: Path) -> None:
         raise CheckpointError(f"{other} would be loaded over the weights beside it; take it out of the folder")
 
 
-def value_of(config: Config, key: str, *, kind: type[T], file: Path) -> T | None:
+def value_of[T](config: Config, key: str, *, kind: type[T], file: Path) -> T | None:
     """Return a value of `config`, which was read from `file`, or None without one. Raises CheckpointError for another type."""
     if key not in config:
         return None

@@ -55,7 +55,7 @@ def is_modular(weights: str) -> bool:
     try:
         index = fetch_index(weights)
         return index is not None and index.is_file() and is_modular_index(index, read_json(index))
-    except (CheckpointError, OSError):
+    except CheckpointError, OSError:
         return False
 
 
@@ -66,7 +66,7 @@ def pipeline_class(weights: str) -> str:
         is_standard = index is not None and index.name == INDEX and index.is_file()
         name = read_json(index).get("_class_name") if index and is_standard else None
         return name if isinstance(name, str) else ""
-    except (CheckpointError, OSError):
+    except CheckpointError, OSError:
         return ""
 
 

@@ -133,7 +133,7 @@ def load_errors(path: Path) -> Iterator[None]:
     """Raise CheckpointError for what a library raises while it loads `path`."""
     try:
         yield
-    except (MemoryError, CheckpointError):
+    except MemoryError, CheckpointError:
         raise
     except Exception as error:  # the libraries raise anything for a folder that they do not understand
         reason = " ".join(str(error).split())[:400] or type(error).__name__

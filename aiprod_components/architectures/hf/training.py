@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import torch
 import torch.nn.functional as F
@@ -20,10 +20,8 @@ from aiprod_components.families.options import FLOAT8
 from aiprod_components.families.training import Placement
 from aiprod_components.kernels.float8 import dequantize_weight, quantize_weight
 
-Options = TypeVar("Options", bound=ComputeOptions)
 
-
-def place_for_training(transformer: Any, options: Options, placement: Placement) -> Options:
+def place_for_training[Options: ComputeOptions](transformer: Any, options: Options, placement: Placement) -> Options:
     """Apply offloading to RAM and gradient checkpointing, as `placement` says.
 
     Return `options`, adjusted for training. The caller then applies them to the transformer with `prepare_transformer`.

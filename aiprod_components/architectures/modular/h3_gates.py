@@ -6,14 +6,12 @@ coarse part of that attention (see `hf/tiled_attention.py`).
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from torch import Tensor, nn
 
 from aiprod_components.architectures.modular.distillation import GATE_LAYER
 from aiprod_components.errors import CheckpointError
-
-T = TypeVar("T", bound=Tensor)
 
 
 @dataclass(frozen=True)
@@ -38,7 +36,7 @@ class Gates:
             shapes[f"transformer_blocks.{number}.attn.{GATE_LAYER}.weight"] = tuple(gate.weight.shape)
         return shapes
 
-    def fit(self, network: nn.Module, stored: Mapping[str, T]) -> dict[str, T]:
+    def fit[T: Tensor](self, network: nn.Module, stored: Mapping[str, T]) -> dict[str, T]:
         """Make the network and its checkpoint match: add the gates, and return those of the `stored` tensors that are to be loaded.
 
         Raises CheckpointError if the checkpoint lacks a needed gate, or if it has unneeded gates and `may_drop` is false.

@@ -124,7 +124,7 @@ class EngineClient:
             return None
         try:
             answer = self._requests.post(f"{server}/videos", **body)
-        except (httpx2.ConnectError, httpx2.ConnectTimeout):
+        except httpx2.ConnectError, httpx2.ConnectTimeout:
             return None
         except httpx2.RequestError as error:
             raise answer_lost(name) from error

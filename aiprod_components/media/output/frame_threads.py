@@ -3,20 +3,16 @@
 from collections.abc import Callable
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from functools import cache
-from typing import ParamSpec, TypeVar
 
 from aiprod_components.devices.cores import usable_cores
 from aiprod_components.devices.plain_threads import make_thread_use_one_core
 from aiprod_components.media.output.encoders import MAX_THREADS, SMALL_PIXELS
 
-P = ParamSpec("P")
-T = TypeVar("T")
-
 
 class InlineExecutor(Executor):
     """An executor that runs each task at once, in the calling thread."""
 
-    def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
+    def submit[**P, T](self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
         done = Future[T]()
         done.set_result(fn(*args, **kwargs))
         return done

@@ -123,7 +123,7 @@ def find_flicker(frames: Sequence[FrameStats], rate: float) -> list[Span]:
 
     colours = [frame.colour for frame in frames]
     threes = zip(colours, colours[1:], colours[2:], strict=False)
-    return [(index, index + 1) for index, three in enumerate(threes, start=1) if any(map(is_odd, *three))]
+    return [(index, index + 1) for index, three in enumerate(threes, start=1) if any(map(is_odd, *three, strict=True))]
 
 
 def find_cuts(frames: Sequence[FrameStats], rate: float) -> list[Span]:

@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Iterator
 from fractions import Fraction
 from itertools import starmap
-from typing import Any, Generic, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, cast
 
 from av.audio.frame import AudioFrame
 from av.container import InputContainer
@@ -33,8 +33,6 @@ from aiprod_components.media.sandbox.image_tasks import Answer
 
 JUMP_SECONDS = 0.5  # seconds; timestamps that jump back by more than this mark where two recordings were joined
 DEFAULT_FRAME_RATE = 25  # frames a second, assumed if the file states no rate
-
-F = TypeVar("F", VideoFrame, AudioFrame)
 
 
 class TimedFrame(NamedTuple):
@@ -85,7 +83,7 @@ def read_archive(descriptor: int, *, field: str, side: int) -> Iterator[Answer |
         yield {"end": True}, b""
 
 
-class _Clock(Generic[F]):
+class _Clock[F: (VideoFrame, AudioFrame)]:
     """Assigns increasing times in seconds to a track's frames, whose timestamps may be missing (AVI), restart, or be damaged.
 
     Each frame is held back until the next one arrives, because only the next timestamp tells a wrong one from a real pause.
@@ -97,7 +95,7 @@ class _Clock(Generic[F]):
         self._held: tuple[F, float | None, float] | None = None
 
     def push(self, frame: F, pts: int | None, *, period: float) -> Iterator[tuple[F, float]]:
-        stamp = None if pts is None or frame.time_base is None else float(pts * frame.time_base)
+        stamp = None if pts is None or not frame.time_base else float(pts * frame.time_base)
         yield from self.release(coming=stamp)
         self._held = (frame, stamp, period)
 
@@ -136,18 +134,18 @@ def _decode(container: InputContainer, stream: VideoStream, *, field: str) -> It
         for packet in _packets(container, field=field):
             if packet.pts is not None:
                 end = max(end, (packet.pts + (packet.duration or 0)) * packet.time_base)
-            if packet.stream.index == stream.index:
+            if packet.stream_index == stream.index:
                 intact_packets += packet.size > 0 and not packet.is_corrupt
                 yield from video.decode(packet)
-            elif audio is not None and packet.stream.index == audio.index:
+            elif audio is not None and packet.stream_index == audio.index:
                 try:
                     for frame in audio.decode(packet):
                         check_frame(frame, field=field)
                         yield from starmap(TimedAudio, audio_clock.push(frame, frame.pts, period=frame.samples / frame.sample_rate))
-                except (FFmpegError, InvalidMediaError):
+                except FFmpegError, InvalidMediaError:
                     yield DamageReport("sound", "some of it cannot be decoded")
         check_not_truncated(container, stream, intact_packets=intact_packets, end=float(end), field=field)
-    except (FFmpegError, InvalidMediaError):
+    except FFmpegError, InvalidMediaError:
         is_whole = False
     yield from starmap(TimedAudio, audio_clock.release())
     yield from video.release()
@@ -239,7 +237,7 @@ class _Deinterlacer:
         while self._times:
             try:
                 frame = self._graph.pull()
-            except (NeedsInput, Drained):
+            except NeedsInput, Drained:
                 return
             yield TimedFrame(cast(VideoFrame, frame), self._times.popleft())
 

@@ -117,7 +117,7 @@ def timed_frames(container: InputContainer, stream: AudioStream, *, field: str) 
 def _start(container: InputContainer) -> Fraction | None:
     """Start time of the first video frame."""
     for stream in container.streams.video:
-        if not stream.disposition & Disposition.attached_pic and stream.start_time is not None and stream.time_base is not None:
+        if not stream.disposition & Disposition.attached_pic and stream.start_time is not None and stream.time_base:
             return stream.start_time * stream.time_base
     return None
 

@@ -37,7 +37,7 @@ def to_srgb(image: Image.Image, icc: bytes) -> Image.Image:
         if image.mode == "RGB" and _largest_change(transform) <= 1:
             return image
         return ImageCms.applyTransform(image, transform) or image
-    except (ImageCms.PyCMSError, OSError, ValueError):
+    except ImageCms.PyCMSError, OSError, ValueError:
         return image
 
 

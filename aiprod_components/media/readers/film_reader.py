@@ -72,11 +72,11 @@ def scan_video_file(descriptor: int, *, field: str, side: int) -> Iterator[Answe
                 tracks_end = max(tracks_end, packet_end)
                 if not packet.is_discard:
                     played_end = max(played_end, packet_end)
-            if packet.stream.index != stream.index:
+            if packet.stream_index != stream.index:
                 continue
             intact_packets += packet.size > 0 and not packet.is_corrupt  # adds 1 or 0
             for frame in decoder.decode(packet):
-                if frame.pts is None or frame.time_base is None:
+                if frame.pts is None or not frame.time_base:
                     continue
                 if thumbnail_size == (0, 0):
                     properties = _properties_of(container, stream, frame, side=side)
@@ -113,7 +113,7 @@ def _frames_from(container: InputContainer, stream: VideoStream, *, seconds: Fra
         return
     yield first
     if seconds > 2 * SEEK_MARGIN_SECONDS and container.format.name.startswith(("mov", "matroska")):
-        assert first.pts is not None and stream.time_base is not None
+        assert first.pts is not None and stream.time_base
         container.seek(first.pts + int((seconds - SEEK_MARGIN_SECONDS) / stream.time_base), stream=stream)
         decoder.flush_buffers()
         frames = (frame for frame in decode() if (frame.pts or 0) > (first.pts or 0))

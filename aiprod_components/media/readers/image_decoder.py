@@ -135,9 +135,9 @@ def _refusing_damage(field: str) -> Iterator[None]:
         # Pillow warns of errors in EXIF, and of sizes below our limits, which are checked before any pixel is decoded.
         with warnings.catch_warnings(action="ignore"):
             yield
-    except (InvalidMediaError, MemoryError):
+    except InvalidMediaError, MemoryError:
         raise
-    except (AttributeError, ImportError, NameError, TypeError):  # errors of programs, not of files
+    except AttributeError, ImportError, NameError, TypeError:  # errors of programs, not of files
         raise
     except UnidentifiedImageError as error:
         raise UndecodableError.about(field, "is not an image", hint=f"use one of {', '.join(FORMATS)}") from error

@@ -11,7 +11,7 @@ import struct
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from fractions import Fraction
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import av
 from av.buffer import Buffer
@@ -31,8 +31,6 @@ from aiprod_components.media.frame_rates import count_dropped_frames, measure_ra
 from aiprod_components.media.readers.boxes import walk_boxes
 from aiprod_components.media.readers.image_decoder import MAX_PIXELS, MAX_SIDE
 from aiprod_components.values import FootageShape, exact_rate
-
-T = TypeVar("T")
 
 # PyAV imports these only when it first meets subtitles. In the sandbox that is too late, since no file can be opened
 # there. So they are imported now, and listed here so that the imports do not count as unused.
@@ -96,7 +94,7 @@ def measure_video(data: bytes, *, field: str) -> FootageShape:
         return _shape_of(stream, frame, sorted(shown), field=field)
 
 
-def limit_packets(packets: Iterator[T], *, field: str) -> Iterator[T]:
+def limit_packets[T](packets: Iterator[T], *, field: str) -> Iterator[T]:
     """Yield packets. Raises InvalidMediaError when there are too many."""
     for read, packet in enumerate(packets):
         if read == MAX_PACKETS:

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Iterable, Mapping
 from difflib import get_close_matches
-from typing import Any, TypeVar
+from typing import Any
 
 from pydantic import BaseModel, ValidationError
 from pydantic_core import ErrorDetails
@@ -43,10 +43,8 @@ UNKNOWN_FIELD_HINTS: dict[str, str] = {
     "input": 'send what is in it without it, as in {"prompt": "a red ball"}',
 }
 
-Model = TypeVar("Model", bound=BaseModel)
 
-
-def validated(model: type[Model], fields: Mapping[str, Any]) -> Model:
+def validated[Model: BaseModel](model: type[Model], fields: Mapping[str, Any]) -> Model:
     """Validate fields with a pydantic model. Raises InvalidRequestError for the first error."""
     try:
         return model.model_validate(fields)

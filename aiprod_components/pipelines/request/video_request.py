@@ -243,7 +243,7 @@ def frame_rate_of(given: Mapping[str, Any], *, otherwise: float) -> float:
     """The given frame rate. An invalid one counts as absent here: validation refuses it by name."""
     try:
         return TypeAdapter(FrameRate).validate_python(given["frame_rate"])
-    except (KeyError, ValidationError):
+    except KeyError, ValidationError:
         return otherwise
 
 

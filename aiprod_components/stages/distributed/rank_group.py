@@ -21,7 +21,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
-from typing import Any, Protocol, TypeVar, runtime_checkable
+from typing import Any, Protocol, runtime_checkable
 
 import torch
 import torch.distributed as dist
@@ -40,7 +40,6 @@ from aiprod_components.stages.shared_networks import NoOffloading, SharedNetwork
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 LEAVE_TIMEOUT = 10.0  # seconds that ranks get to exit
 NO_PEER_ACCESS = "peer access is not supported"  # the text of CUDA's error 217
@@ -344,7 +343,7 @@ class RankGroup:
         if self._failure is not None:
             raise lost_rank_error(self._failure)
 
-    def _work(self, tensors: list[Tensor], own: Callable[[], T]) -> T:
+    def _work[T](self, tensors: list[Tensor], own: Callable[[], T]) -> T:
         def work() -> T:
             broadcast(tensors)
             return own()
@@ -379,7 +378,7 @@ class RankGroup:
             raise answer
         return answer
 
-    def _call(self, method: str, first: Callable[[], T], *, send: Callable[[], None], others: Sequence[RankHandle]) -> T:
+    def _call[T](self, method: str, first: Callable[[], T], *, send: Callable[[], None], others: Sequence[RankHandle]) -> T:
         """Send a call to the `others`, return the answer of the call's `first` rank, and wait for all."""
 
         def wait() -> None:
@@ -390,20 +389,20 @@ class RankGroup:
             self._reach(method, send)
             try:
                 answer = first()
-            except (AiprodError, RankMemoryError):
+            except AiprodError, RankMemoryError:
                 self._reach(method, wait)
                 raise
             except RuntimeError as error:  # PyTorch's, for a broken exchange
                 raise self._lose(method, error) from error
             self._reach(method, wait)
-        except (AiprodError, RankMemoryError):
+        except AiprodError, RankMemoryError:
             raise  # all ranks have left the call at the same exchange, or the group has ended already
         except BaseException:
             self._fail(f"rank 0 left the others in {method}")
             raise
         return answer
 
-    def _reach(self, method: str, others: Callable[[], T]) -> T:
+    def _reach[T](self, method: str, others: Callable[[], T]) -> T:
         """Send to other ranks or wait for them, and end the group when one is lost."""
         try:
             return others()

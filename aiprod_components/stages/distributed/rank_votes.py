@@ -9,7 +9,6 @@ If the ranks can predict the exchanges of a forward pass, they vote only once fo
 """
 
 from collections.abc import Callable
-from typing import TypeVar
 
 import torch
 import torch.distributed as dist
@@ -19,8 +18,6 @@ from aiprod_components.devices.out_of_memory import has_allocator_refused
 from aiprod_components.errors import AiprodError, HalfRefusalError, RankRefusalError
 from aiprod_components.stages.distributed.promised_exchanges import Exchange
 from aiprod_components.stages.distributed.subgroups import Subgroup, computing_subgroup, computing_with
-
-T = TypeVar("T")
 
 HEALTHY, REFUSES, OUT_OF_MEMORY = range(3)  # the statuses that a rank can vote; the result of a vote is the highest status
 
@@ -65,7 +62,7 @@ def all_to_all(group: dist.ProcessGroup, parts: Tensor, *, sent: list[int], rece
     return out
 
 
-def run_on_all_ranks(subgroup: Subgroup, work: Callable[[], T]) -> T:
+def run_on_all_ranks[T](subgroup: Subgroup, work: Callable[[], T]) -> T:
     """Run `work`, this rank's part of a call, and return its result once all ranks have succeeded.
 
     If `work` runs out of memory or refuses the call, the other ranks learn so at their next `vote_ready`, at the latest
@@ -80,7 +77,7 @@ def run_on_all_ranks(subgroup: Subgroup, work: Callable[[], T]) -> T:
         subgroup.exchanges.end_call()
 
 
-def _work_and_vote(subgroup: Subgroup, work: Callable[[], T]) -> T:
+def _work_and_vote[T](subgroup: Subgroup, work: Callable[[], T]) -> T:
     group = subgroup.group
     try:
         _connect(subgroup)
@@ -100,7 +97,7 @@ def _work_and_vote(subgroup: Subgroup, work: Callable[[], T]) -> T:
     return answer
 
 
-def run_on_half_of_ranks(work: Callable[[], T]) -> T:
+def run_on_half_of_ranks[T](work: Callable[[], T]) -> T:
     """Run `work` with this rank's half of the computing ranks. The other half learns of a failure at its next `vote_ready`."""
     whole = computing_subgroup()
     assert whole is not None, "only ranks divide work"

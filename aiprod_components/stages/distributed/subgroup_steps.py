@@ -102,7 +102,7 @@ class SubgroupMember:
     def _step(self, given: OffloadedState | None, *, answers: bool, needs_values: bool) -> tuple[Any, SteppedState | None]:
         try:
             (state,) = self._made.step([self._state if given is None else given.restore()])
-        except (RuntimeError, AiprodError):
+        except RuntimeError, AiprodError:
             raise
         except Exception as error:  # a pipeline's, which comes from no exchange, and need not end the other videos
             log.exception("a step failed on rank %d", self._whole.group.rank())

@@ -123,7 +123,7 @@ class HttpFront:
                 return
             try:
                 await self._front.downloads.send(message[FILE_RANGE_KEY], write, tenant=tenant)
-            except (ClientDisconnect, UnavailableError):
+            except ClientDisconnect, UnavailableError:
                 is_broken = True
 
         return send_with_files

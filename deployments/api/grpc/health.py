@@ -36,7 +36,7 @@ class HealthService:
             raise NotFoundError(message, field="service")
         return answer
 
-    async def watch(self, request: HealthCheckRequest, context: RayServegRPCContext) -> AsyncGenerator[HealthCheckResponse, None]:
+    async def watch(self, request: HealthCheckRequest, context: RayServegRPCContext) -> AsyncGenerator[HealthCheckResponse]:
         if self._watches >= MAX_WATCHES:
             raise RateLimitedError(f"{MAX_WATCHES} clients watch the health already; call Check")
         self._watches += 1

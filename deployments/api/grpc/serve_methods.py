@@ -18,7 +18,7 @@ import re
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
 from contextlib import aclosing, contextmanager, nullcontext
 from operator import attrgetter
-from typing import Any, TypeVar
+from typing import Any
 
 import grpc
 from google.protobuf.empty_pb2 import Empty
@@ -41,11 +41,10 @@ from deployments.telemetry.traces import request_span
 SERVICE = pb.DESCRIPTOR.services_by_name["VideoService"]
 RPCS = SERVICE.methods
 
-Deployment = TypeVar("Deployment", bound=type)
 FindMethod = Callable[[Any], Callable[..., Any]]  # finds, in a deployment, the method that handles an RPC
 
 
-def add_grpc_methods(cls: Deployment) -> Deployment:
+def add_grpc_methods[Deployment: type](cls: Deployment) -> Deployment:
     """Decorate a deployment class: add a method for each RPC, which has the RPC's name and calls `self.grpc_service`."""
     # The RPCs of our VideoService, and those of gRPC's standard health service, each with the attribute that handles them.
     for handler_path, rpcs in (("grpc_service", RPCS), ("grpc_service.standard_health", HEALTH_RPCS)):
@@ -98,8 +97,8 @@ def _unary(rpc: str, find: FindMethod) -> Callable[..., Awaitable[Message]]:
     return answer
 
 
-def _streaming(rpc: str, find: FindMethod) -> Callable[..., AsyncGenerator[Message, None]]:
-    async def answer(self: Any, request: Message, grpc_context: RayServegRPCContext) -> AsyncGenerator[Message, None]:
+def _streaming(rpc: str, find: FindMethod) -> Callable[..., AsyncGenerator[Message]]:
+    async def answer(self: Any, request: Message, grpc_context: RayServegRPCContext) -> AsyncGenerator[Message]:
         with _answering(grpc_context, rpc=rpc) as counted:
             async with aclosing(find(self)(request, grpc_context)) as messages:
                 async for message in messages:

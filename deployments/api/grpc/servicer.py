@@ -90,7 +90,7 @@ class GrpcService:
 
     async def create_videos(
         self, requests: AsyncIterator[pb.CreateVideosRequest], context: RayServegRPCContext
-    ) -> AsyncGenerator[pb.CreateVideosResponse, None]:
+    ) -> AsyncGenerator[pb.CreateVideosResponse]:
         """Create a video for each request of a stream. Each request counts towards the rate limit; the stream itself does not."""
         # Authenticate the client. `is_counted` says whether this RPC counts towards the rate limit.
         caller = await self._caller(context, scope=WRITE, is_counted=False)
@@ -148,7 +148,7 @@ class GrpcService:
         gone = await self._service.delete(request.id, caller=caller)
         return pb.DeleteVideoResponse(id=gone["id"], deleted=gone["deleted"])
 
-    async def watch_video(self, request: pb.WatchVideoRequest, context: RayServegRPCContext) -> AsyncGenerator[pb.VideoEvent, None]:
+    async def watch_video(self, request: pb.WatchVideoRequest, context: RayServegRPCContext) -> AsyncGenerator[pb.VideoEvent]:
         caller = await self._caller(context, scope=READ, is_poll=True)
         previews = request.previews or not request.HasField("previews")
         changes = self._service.watch(request.id, caller=caller, previews=previews)
@@ -158,7 +158,7 @@ class GrpcService:
 
     async def follow_videos(
         self, requests: AsyncIterator[pb.FollowVideosRequest], context: RayServegRPCContext
-    ) -> AsyncGenerator[pb.FollowVideosResponse, None]:
+    ) -> AsyncGenerator[pb.FollowVideosResponse]:
         caller = await self._caller(context, scope=READ, is_counted=False)
         with self._service.follow(caller) as followed:
             count_request = partial(self._caller, context, scope=READ, is_poll=True)
@@ -169,7 +169,7 @@ class GrpcService:
 
     async def download_video(
         self, request: pb.DownloadVideoRequest, context: RayServegRPCContext
-    ) -> AsyncGenerator[pb.VideoChunk | FileChunks, None]:
+    ) -> AsyncGenerator[pb.VideoChunk | FileChunks]:
         caller = await self._caller(context, scope=READ, is_poll=True)
         variant = request.variant if request.HasField("variant") else "video"
         content = await self._service.content(request.id, caller=caller, variant=variant)
@@ -180,7 +180,7 @@ class GrpcService:
 
     async def stream_video(
         self, request: pb.StreamVideoRequest, context: RayServegRPCContext
-    ) -> AsyncGenerator[pb.VideoChunk | FileChunks, None]:
+    ) -> AsyncGenerator[pb.VideoChunk | FileChunks]:
         caller = await self._caller(context, scope=READ, is_poll=True)
         length = min(request.length, STREAM_BYTES) if request.HasField("length") else STREAM_BYTES
         if length < 1:
@@ -206,7 +206,7 @@ class GrpcService:
 
     async def generate_video(
         self, request: pb.CreateVideoRequest, context: RayServegRPCContext
-    ) -> AsyncGenerator[pb.GenerateVideoResponse | FileChunks, None]:
+    ) -> AsyncGenerator[pb.GenerateVideoResponse | FileChunks]:
         caller = await self._caller(context, scope=WRITE)
         key = read_metadata(context, "idempotency-key")
         content: Content | None = None
@@ -228,14 +228,14 @@ class GrpcService:
 
     async def generate_images(
         self, request: pb.GenerateImagesRequest, context: RayServegRPCContext
-    ) -> AsyncGenerator[pb.GenerateImagesResponse | FileChunks, None]:
+    ) -> AsyncGenerator[pb.GenerateImagesResponse | FileChunks]:
         async with aclosing(with_heartbeats(self._make_images(request, context))) as answers:
             async for answer in answers:
                 yield answer or pb.GenerateImagesResponse()
 
     async def _make_images(
         self, request: pb.GenerateImagesRequest, context: RayServegRPCContext
-    ) -> AsyncGenerator[pb.GenerateImagesResponse | FileChunks, None]:
+    ) -> AsyncGenerator[pb.GenerateImagesResponse | FileChunks]:
         caller = await self._caller(context, scope=WRITE)
         key = read_metadata(context, "idempotency-key")
         options, bodies = read_images(read_body(request))
@@ -288,7 +288,7 @@ class GrpcService:
 
     async def download_file(
         self, request: pb.DownloadFileRequest, context: RayServegRPCContext
-    ) -> AsyncGenerator[pb.VideoChunk | FileChunks, None]:
+    ) -> AsyncGenerator[pb.VideoChunk | FileChunks]:
         caller = await self._caller(context, scope=READ, is_poll=True)
         content = await self._service.batches.content(request.id, caller=caller)
         async with aclosing(_chunks(content, context, start=0, end=content.size)) as chunks:
@@ -387,7 +387,7 @@ def _batch(batch: Batch) -> pb.Batch:
     return to_message(batch, pb.Batch)
 
 
-async def _repeat_status(events: AsyncGenerator[Event, None]) -> AsyncGenerator[Event, None]:
+async def _repeat_status(events: AsyncGenerator[Event]) -> AsyncGenerator[Event]:
     """Yield a job's events, and its latest status for each heartbeat."""
     status: VideoEvent | None = None
     async with aclosing(with_heartbeats(events)) as source:
@@ -424,9 +424,7 @@ def _range(request: pb.DownloadVideoRequest, *, size: int) -> tuple[int, int]:
     return request.offset, min(request.offset + request.length, size) if request.HasField("length") else size
 
 
-async def _chunks(
-    content: Content, context: RayServegRPCContext, *, start: int, end: int
-) -> AsyncGenerator[pb.VideoChunk | FileChunks, None]:
+async def _chunks(content: Content, context: RayServegRPCContext, *, start: int, end: int) -> AsyncGenerator[pb.VideoChunk | FileChunks]:
     """Yield the file in chunks. An empty range is one empty chunk, with the file's size and media type."""
     if _has_front(context) and (file := content.large_range(start, end)):
         yield FileChunks(file, content.media_type, content.size, content.etag)

@@ -34,7 +34,7 @@ async def create_each(
     *,
     count_request: CountRequest,
     create: Callable[[pb.CreateVideosRequest], Awaitable[pb.CreateVideoResponse]],
-) -> AsyncGenerator[pb.CreateVideosResponse, None]:
+) -> AsyncGenerator[pb.CreateVideosResponse]:
     """Create a video for each request, and yield the results in the order of the requests.
 
     If the server is too busy for a request, the request is retried until it passes. Before the first retry, the client
@@ -70,7 +70,7 @@ async def create_each(
 
 async def follow_each(
     requests: AsyncIterator[pb.FollowVideosRequest], followed: FollowedJobs, *, count_request: CountRequest
-) -> AsyncGenerator[pb.FollowVideosResponse, None]:
+) -> AsyncGenerator[pb.FollowVideosResponse]:
     """Yield the videos as they end, until the client has sent its last id and none is left. The first response may be empty."""
 
     async def read() -> pb.FollowVideosRequest | None:

@@ -152,7 +152,7 @@ async def _read_form(request: Request, charge: ChargeBytes) -> FormData:
     said = request.headers.get("content-length", "")
     _check_size(int(said) if said.isdecimal() else 0)
 
-    async def chunks() -> AsyncGenerator[bytes, None]:
+    async def chunks() -> AsyncGenerator[bytes]:
         size = 0
         async for chunk in Request(request.scope, time_limited(request.receive)).stream():
             _check_size(size := size + len(chunk))

@@ -1,12 +1,11 @@
 """Complete the OpenAPI document with the types of request and response bodies, and with the errors of each route."""
 
 from collections.abc import Mapping
-from typing import Annotated, Any, Literal, NotRequired
+from typing import Annotated, Any, Literal, NotRequired, TypedDict
 
 from fastapi import FastAPI
 from fastapi.openapi.utils import get_openapi
 from pydantic import BaseModel, Field, TypeAdapter
-from typing_extensions import TypedDict
 
 from aiprod_components.values import AUDIO_TYPES, NPY_TYPE
 from deployments.jobs.analytics import Analytics

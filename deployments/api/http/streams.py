@@ -24,7 +24,7 @@ class StreamResponse(StreamingResponse):
     If reading a piece fails, the response is left unterminated, so that every client notices that the video is cut off.
     """
 
-    def __init__(self, first: Piece, rest: AsyncGenerator[Piece, None]) -> None:
+    def __init__(self, first: Piece, rest: AsyncGenerator[Piece]) -> None:
         # The body is empty here, because `stream_response` sends it. `x-accel-buffering` tells nginx not to buffer the stream.
         super().__init__((), media_type=first.media_type, headers={"cache-control": "no-store", "x-accel-buffering": "no"})
         self._first = first
@@ -48,7 +48,7 @@ class StreamResponse(StreamingResponse):
 
 async def event_stream(
     first: Event,
-    events: AsyncGenerator[Event, None],
+    events: AsyncGenerator[Event],
     *,
     is_linked: bool,
 ) -> AsyncIterator[bytes]:

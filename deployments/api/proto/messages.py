@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from google.protobuf.json_format import Parse, ParseDict
 from google.protobuf.message import Message
@@ -21,8 +21,6 @@ from deployments.service.parsing.body import (
     too_many_points,
     whole_numbers,
 )
-
-Kind = TypeVar("Kind", bound=Message)
 
 
 def read_fields(request: Message) -> dict[str, Any]:
@@ -121,7 +119,7 @@ def _python_value(value: Value) -> Any:
     return inner
 
 
-def to_message(record: Mapping[str, Any], kind: type[Kind]) -> Kind:
+def to_message[Kind: Message](record: Mapping[str, Any], kind: type[Kind]) -> Kind:
     """Fill a message with those fields of a record that it has."""
     return ParseDict(dict(record), kind(), ignore_unknown_fields=True)
 

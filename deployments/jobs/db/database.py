@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager, nullcontext
 from contextvars import ContextVar
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from sqlalchemy import URL, Column, Connection, CursorResult, Engine, Executable, Table, event, select
 from sqlalchemy.dialects import postgresql, sqlite
@@ -31,7 +31,6 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-T = TypeVar("T")
 
 CONNECTION_SECONDS = 30.0  # max wait for a free connection in this process's pool
 LOG_SECONDS = 60.0  # min interval between log messages about database errors
@@ -114,7 +113,7 @@ class Database:
         else:
             self._open.after_commit.append(call)
 
-    def run_deletion(self, delete: Callable[..., T], /, *arguments: object) -> T:
+    def run_deletion[T](self, delete: Callable[..., T], /, *arguments: object) -> T:
         """Call a function that deletes or cancels, and must work on a full disk too.
 
         There it may be called several times, with SQLite's spare space. Use this outside any transaction.

@@ -90,7 +90,7 @@ def show_url(url: URL) -> str:
 def _sqlite_url(rest: str) -> URL:
     try:
         url = make_url(f"sqlite://{rest}")
-    except (ArgumentError, ValueError):
+    except ArgumentError, ValueError:
         raise ConfigError(INVALID) from None
     if url.database in (None, "", ":memory:"):
         raise ConfigError("the job database cannot be in memory, where it would be lost; use a file: sqlite:///jobs.db")
@@ -139,7 +139,7 @@ def _ask_libpq(text: str, *, refusal: str = INVALID) -> dict[str, str]:
         raise ConfigError(f"PostgreSQL's driver is not installed; {install_command('postgresql')}") from error
     try:
         options = conninfo.conninfo_to_dict(text)
-    except (ProgrammingError, UnicodeError):
+    except ProgrammingError, UnicodeError:
         raise ConfigError(refusal) from None
     return {name: str(value) for name, value in options.items()}
 

@@ -17,13 +17,10 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryFile
-from typing import TypeVar
 
 from aiprod_components.errors import DatabaseUnavailableError, StorageFullError
 from deployments.disks import NO_SPACE_ERRNOS, DiskSpace, measure_space
 from deployments.jobs.db.sqlite_writers import Turnstile
-
-T = TypeVar("T")
 
 MIB = 1 << 20
 MAX_SPARE_BYTES = 64 * MIB  # max bytes of the spare file
@@ -126,7 +123,7 @@ class SqliteSpace:
         self._query_value("PRAGMA wal_checkpoint(PASSIVE)")  # most of the work, which lets writers go on
         return self._query_value("PRAGMA wal_checkpoint(TRUNCATE)", seconds=BRIEF_SECONDS) == 0
 
-    def run_with_spare(self, write: Callable[[], T]) -> T:
+    def run_with_spare[T](self, write: Callable[[], T]) -> T:
         """Call a function, and again with more spare space for as long as it raises StorageFullError."""
         space = measure_space(self._file.parent)
         if space is None or space.free >= MIB:
@@ -136,7 +133,7 @@ class SqliteSpace:
         with self._locked(seconds=WAIT_SECONDS) as spare:
             return write() if spare is None else self._run_with_loans(spare, write)
 
-    def _run_with_loans(self, spare: int, write: Callable[[], T]) -> T:
+    def _run_with_loans[T](self, spare: int, write: Callable[[], T]) -> T:
         keeping = int(_size(self._spare) * (1 - LOAN_FRACTION))
         loan = 0
         while True:

@@ -7,7 +7,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from contextvars import copy_context
 from functools import partial
-from typing import TypeVar
 
 from aiprod_components.errors import DatabaseUnavailableError
 from deployments.jobs.db.database import COMMIT_DEADLINE, UNREACHABLE, Database
@@ -18,13 +17,12 @@ WRITING_THREADS = 2  # for SQLite, which runs one write at a time: one thread wr
 WAIT_SECONDS = 10.0  # default timeout of a call
 COMMIT_SECONDS = 1.0  # a call may not start its commit this close to the timeout, so that the commit can finish in time
 
-T = TypeVar("T")
 
 _threads = ThreadPoolExecutor(THREADS, "database")
 _writing_threads = ThreadPoolExecutor(WRITING_THREADS, "database-writer")
 
 
-async def in_database_thread(call: Callable[..., T], /, *arguments: object, seconds: float | None = None) -> T:
+async def in_database_thread[T](call: Callable[..., T], /, *arguments: object, seconds: float | None = None) -> T:
     """Run `call` in a database thread.
 
     Raises DatabaseUnavailableError after a timeout of `seconds`. The call may still be running then, but cannot commit.
@@ -32,7 +30,7 @@ async def in_database_thread(call: Callable[..., T], /, *arguments: object, seco
     return await _run(_threads, partial(call, *arguments), seconds or WAIT_SECONDS)
 
 
-async def in_writing_thread(database: Database, call: Callable[..., T], /, *arguments: object) -> T:
+async def in_writing_thread[T](database: Database, call: Callable[..., T], /, *arguments: object) -> T:
     """Like `in_database_thread`, for writes that many clients request at once.
 
     With SQLite, these writes get their own threads. SQLite runs one write at a time, so waiting writes could otherwise
@@ -42,7 +40,7 @@ async def in_writing_thread(database: Database, call: Callable[..., T], /, *argu
     return await _run(threads, partial(call, *arguments), WAIT_SECONDS)
 
 
-async def _run(threads: ThreadPoolExecutor, call: Callable[[], T], seconds: float) -> T:
+async def _run[T](threads: ThreadPoolExecutor, call: Callable[[], T], seconds: float) -> T:
     context = copy_context()
     context.run(COMMIT_DEADLINE.set, time.monotonic() + seconds - COMMIT_SECONDS)
     async with database_limit(seconds):

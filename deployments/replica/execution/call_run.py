@@ -16,7 +16,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack, nullcontext
 from dataclasses import asdict, dataclass, field, replace
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from aiprod_components.calls import DenoiseAgain, RequestVideo
 from aiprod_components.errors import MissingArtifactError, WeightsChangedError
@@ -44,7 +44,6 @@ from deployments.telemetry.step_spans import StepSpans
 
 MAX_REMOTE_CALLS = 64  # max concurrent calls of a stage that only waits for remote servers
 
-T = TypeVar("T")
 # A call's inputs, by the name of the step that made each: an envelope with the value (`Sealed`), or its key in the result cache.
 Inputs = Mapping[str, Sealed | CachedStep]
 
@@ -301,11 +300,11 @@ class CallRun:
             receipt["warning"] = value.warning
         return receipt
 
-    async def _beside(self, work: Callable[[], T]) -> T:
+    async def _beside[T](self, work: Callable[[], T]) -> T:
         """Copy, read or store something in a host thread."""
         return await self._wait_for(self._host.threads.submit(work, waits_for_store=True))
 
-    async def _wait_for(self, work: Future[T]) -> T:
+    async def _wait_for[T](self, work: Future[T]) -> T:
         return await await_thread(work, on_cancel=self._progress.stop)
 
 

@@ -8,7 +8,7 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Future, InvalidStateError, ThreadPoolExecutor
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from aiprod_components.devices.plain_threads import make_thread_use_one_core
 from aiprod_components.errors import NotReadyError, UnavailableError
@@ -16,8 +16,6 @@ from deployments.config.settings import StageConfig
 from deployments.messages.threads import fail_if_pending
 from deployments.replica.execution.cpu_threads import lower_priority
 from deployments.replica.execution.watchdog import Watchdog
-
-T = TypeVar("T")
 
 # The watchdog of the work that the current thread runs. It is None outside of host threads.
 _watchdog = contextvars.ContextVar[Watchdog | None]("watchdog", default=None)
@@ -33,7 +31,7 @@ class HostThreads:
         self.hung: Future[Any] | None = None  # set by `find_hang`: the future of the work that hangs
         self._refusal: str | None = None  # set by `refuse_all_work`: the error message for all further work
 
-    def submit(self, work: Callable[[], T], *, waits_for_store: bool = False) -> Future[T]:
+    def submit[T](self, work: Callable[[], T], *, waits_for_store: bool = False) -> Future[T]:
         """Run `work` in the pool, with the caller's log fields, and return its future.
 
         Work counts as hung if it neither uses the CPU nor calls `signal_host_watchdog`.

@@ -18,7 +18,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import torch
 
@@ -40,7 +40,6 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-T = TypeVar("T")
 POLL_SECONDS = 0.01  # polling interval while the scheduling policy keeps the device idle for a call that is about to arrive
 
 
@@ -79,13 +78,13 @@ class StageThread:
         self.host = Host(is_cpu=self._gpu.is_cpu)  # the CPU threads that prepare calls and finish their output
         self.health = Health(name, check_for_hang=self.check_for_hang, refuse_work=self._refuse_all)
 
-    def submit(self, function: Callable[..., T], *arguments: Any) -> Future[T]:
+    def submit[T](self, function: Callable[..., T], *arguments: Any) -> Future[T]:
         """Run a function in this thread once all earlier calls are answered. Calls that arrive later wait for the function."""
         future = Future[T]()
         self._arrive(_ControlWork(partial(function, *arguments), future), queue=self._arrived)
         return future
 
-    def submit_between_steps(self, function: Callable[[], T]) -> Future[T]:
+    def submit_between_steps[T](self, function: Callable[[], T]) -> Future[T]:
         """Run a short function after the step or the whole call that is under way."""
         future = Future[T]()
 

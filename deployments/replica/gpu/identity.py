@@ -23,7 +23,7 @@ def current_gpu_uuid() -> str | None:
         # Initialize the driver without flags, get device 0, and read its UUID. Each call returns 0 on success, so the
         # first error ends the chain.
         has_failed = driver.cuInit(0) or driver.cuDeviceGet(ctypes.byref(device), 0) or driver.cuDeviceGetUuid_v2(uuid, device)
-    except (OSError, AttributeError):
+    except OSError, AttributeError:
         return None
     return None if has_failed else str(UUID(bytes=uuid.raw))
 
@@ -34,7 +34,7 @@ def visible_gpu_uuid() -> str | None:
         command = [sys.executable, "-I", "-S", __file__]  # -I and -S: ignore PYTHON* variables and installed packages
         child = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT, check=True)
         return str(UUID(child.stdout.strip()))
-    except (OSError, subprocess.SubprocessError, ValueError):
+    except OSError, subprocess.SubprocessError, ValueError:
         return None
 
 

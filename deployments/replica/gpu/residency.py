@@ -12,7 +12,7 @@ import time
 from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 import torch
 
@@ -34,8 +34,6 @@ log = logger(__name__)
 # On a large GPU, the amount is capped at the smallest memory budget that is useful to a VAE (MIN_BUDGET_BYTES).
 UNKNOWN_NEED_FRACTION = 0.1
 OFFLOAD_RAM_FRACTION = 0.8  # fraction of the process's RAM for offloaded weights; LoRAs, uploads and frames need the rest
-
-T = TypeVar("T")
 
 
 @dataclass(eq=False)
@@ -88,7 +86,7 @@ class GPU:
         self._stages[stage_id] = stage
         self._resident.add(StageSet([stage_id]))
 
-    def load(self, stage_id: str, make: Callable[[], T]) -> T:
+    def load[T](self, stage_id: str, make: Callable[[], T]) -> T:
         """Load a stage that was added, by calling `make`.
 
         Identical networks are shared, and other weights are offloaded as needed.
@@ -156,7 +154,7 @@ class GPU:
             return False
         return not self._has_others(stage_id) or self._working.latest(stage_id) <= self.free_bytes() + spare_lora_bytes()
 
-    def run(self, stage_id: str, work: Callable[[], T], *, call: Any = None, is_step: bool = False) -> T:
+    def run[T](self, stage_id: str, work: Callable[[], T], *, call: Any = None, is_step: bool = False) -> T:
         """Do a stage's work for a call, with its weights on the device and free memory beside them.
 
         Work that runs out of memory all the same is done again without the LoRAs of other calls and without CUDA graphs,
@@ -169,7 +167,7 @@ class GPU:
             if self._has_neighbours and not self.is_cpu:  # which cannot ask it to free memory
                 drop_loras(only_spare=True)
 
-    def _run_or_evict(self, need: WorkKey, work: Callable[[], T]) -> T:
+    def _run_or_evict[T](self, need: WorkKey, work: Callable[[], T]) -> T:
         try:
             return self._run_or_drop_loras(need, work)
         except Exception as error:
@@ -180,7 +178,7 @@ class GPU:
         self._free(math.inf, stage_id=need.stage_id)
         return self._run(need, work)
 
-    def _run_or_drop_loras(self, need: WorkKey, work: Callable[[], T]) -> T:
+    def _run_or_drop_loras[T](self, need: WorkKey, work: Callable[[], T]) -> T:
         try:
             return self._run(need, work)
         except Exception as error:
@@ -189,7 +187,7 @@ class GPU:
         self.recover()
         return self._run(need, work)
 
-    def _run(self, need: WorkKey, work: Callable[[], T]) -> T:
+    def _run[T](self, need: WorkKey, work: Callable[[], T]) -> T:
         if not self._can_move:
             return work()
         self.order.note(need.stage_id)

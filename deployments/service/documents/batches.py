@@ -1,10 +1,9 @@
 """Define the request and response bodies for files and batches, as in OpenAI's API. Timestamps are in Unix seconds."""
 
 from collections.abc import Mapping, Sequence
-from typing import Annotated, Any, Literal, cast
+from typing import Annotated, Any, Literal, TypedDict, cast
 
 from pydantic import AfterValidator, BaseModel, Field, WithJsonSchema
-from typing_extensions import TypedDict
 
 from deployments.jobs import batches, files
 from deployments.jobs.batches import EXPIRED

@@ -1,9 +1,8 @@
 """Define the types of the responses that describe models and plans. The API's reference is generated from them."""
 
-from typing import Annotated, Any, Literal, NotRequired
+from typing import Annotated, Any, Literal, NotRequired, TypedDict
 
 from pydantic import Field
-from typing_extensions import TypedDict
 
 from deployments.service.documents.videos import Requested
 

@@ -1,9 +1,8 @@
 """Build responses in the format of OpenAI's images API. Each image is the result of one job: a video of a single frame."""
 
-from typing import Annotated, NotRequired
+from typing import Annotated, NotRequired, TypedDict
 
 from pydantic import Field
-from typing_extensions import TypedDict
 
 from deployments.jobs.records import Job
 from deployments.service.documents.videos import requested_of, video_object

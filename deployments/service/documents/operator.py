@@ -1,9 +1,8 @@
 """Define the request and response bodies of the operator's routes."""
 
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, TypedDict
 
 from pydantic import BaseModel, Field
-from typing_extensions import TypedDict
 
 from deployments.jobs.audit_log import Action, AuditEntry
 from deployments.jobs.bulk import AT_ONCE

@@ -10,10 +10,9 @@ such an entry.
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import Annotated, Any, Literal, NotRequired, cast
+from typing import Annotated, Any, Literal, NotRequired, TypedDict, cast
 
 from pydantic import Field
-from typing_extensions import TypedDict
 
 from aiprod_components.errors import CancelledError
 from aiprod_components.pipelines.features.drafts import draft_shape

@@ -10,7 +10,7 @@ from concurrent.futures import Executor, ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from aiprod_components.errors import RateLimitedError
 from deployments.messages.threads import await_thread
@@ -23,13 +23,11 @@ MEDIA_THREADS = 3
 MEDIA_PER_TENANT = 2  # max media threads that one tenant may use at once, so that a thread is left for other tenants
 WAITING_PER_TENANT = 128  # max bodies with media per tenant, counting both those that wait and those being parsed
 
-T = TypeVar("T")
-
 
 class RunInThread(Protocol):
     """Calls a function in a thread and returns its result."""
 
-    def __call__(self, call: Callable[..., T], /, *arguments: Any) -> Awaitable[T]: ...
+    def __call__[T](self, call: Callable[..., T], /, *arguments: Any) -> Awaitable[T]: ...
 
 
 @dataclass
@@ -49,7 +47,7 @@ class BodyThreads:
         self._queues: dict[str, _MediaQueue] = {}
 
     @asynccontextmanager
-    async def reserve(self, tenant: str, *, media: bool) -> AsyncGenerator[RunInThread, None]:
+    async def reserve(self, tenant: str, *, media: bool) -> AsyncGenerator[RunInThread]:
         """Yield a function that runs a call in a parsing thread. With `media`, first wait for one of the tenant's slots.
 
         Raises RateLimitedError if too many of the tenant's bodies are waiting.
@@ -75,5 +73,5 @@ def has_media(body: Body) -> bool:
     return bool(body.files) or any(body.fields.get(name) is not None for name in MEDIA_NAMES | MAY_HOLD_MEDIA)
 
 
-async def _run(threads: Executor, call: Callable[..., T], /, *arguments: Any) -> T:
+async def _run[T](threads: Executor, call: Callable[..., T], /, *arguments: Any) -> T:
     return await await_thread(threads.submit(call, *arguments), on_cancel=lambda: None)

@@ -5,13 +5,13 @@ import math
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 
-from pydantic import Field
+from pydantic import BaseModel, Field
 
 from aiprod_components.errors import InvalidRequestError, MissingArtifactError, NotFoundError, shown
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines.features.first_frame import plan_video
 from aiprod_components.pipelines.request.derived import extend_request, remix_request
-from aiprod_components.pipelines.request.field_errors import Model, validated
+from aiprod_components.pipelines.request.field_errors import validated
 from aiprod_components.pipelines.request.nearest_sizes import nearest
 from aiprod_components.pipelines.request.storage import PLUGINS
 from aiprod_components.pipelines.request.video_request import VideoRequest
@@ -176,7 +176,7 @@ class DerivedRequests:
             raise NotFoundError(f"the file of video {source.id} does not exist any more", field="video") from error
 
 
-def _validate(kind: type[Model], body: Body) -> Model:
+def _validate[Model: BaseModel](kind: type[Model], body: Body) -> Model:
     """Validate a body's fields. Texts may stand for numbers, since a form has nothing else."""
     body = drop_unknown_empty(translate(body), known=kind.model_fields)
     if body.files:

@@ -7,10 +7,9 @@ A pool is a deployment: a set of replicas that serve one or more stages.
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Annotated, Literal, NotRequired
+from typing import Annotated, Literal, NotRequired, TypedDict
 
 from pydantic import Field
-from typing_extensions import TypedDict
 
 from deployments.config.defaults import API, MODERATOR
 from deployments.head.survey import Survey

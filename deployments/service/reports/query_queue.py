@@ -6,13 +6,10 @@ These are the queries behind reports such as a tenant's usage, which may read mi
 import asyncio
 from collections import defaultdict
 from collections.abc import Callable
-from typing import TypeVar
 
 from deployments.jobs.db.threads import database_limit, in_database_thread
 
 REPORT_SECONDS = 60.0  # the timeout of a query, including its wait in the queue
-
-T = TypeVar("T")
 
 
 class ReportQueue:
@@ -23,6 +20,6 @@ class ReportQueue:
         self._of_tenant = defaultdict[str, asyncio.Lock](asyncio.Lock)
         self._running = asyncio.Lock()
 
-    async def run(self, query: Callable[..., T], /, *arguments: object, tenant: str) -> T:
+    async def run[T](self, query: Callable[..., T], /, *arguments: object, tenant: str) -> T:
         async with database_limit(REPORT_SECONDS), self._of_tenant[tenant], self._running:
             return await in_database_thread(query, *arguments, seconds=REPORT_SECONDS)

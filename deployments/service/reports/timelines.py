@@ -6,10 +6,9 @@ Each finished step has a receipt in the job's database row. For the other steps,
 import re
 import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
-from typing import Annotated, Literal, cast
+from typing import Annotated, Literal, TypedDict, cast
 
 from pydantic import Field
-from typing_extensions import TypedDict
 
 from aiprod_components.errors import InvalidRequestError, NotFoundError, shown
 from deployments.jobs.db.threads import in_database_thread

@@ -3,10 +3,9 @@
 import csv
 import io
 import time
-from typing import Annotated, Literal
+from typing import Annotated, Literal, TypedDict
 
 from pydantic import BaseModel, Field
-from typing_extensions import TypedDict
 
 from aiprod_components.errors import InvalidRequestError, shown
 from deployments.config.settings import AnalyticsArgs

@@ -3,12 +3,11 @@
 import re
 import tomllib
 from collections.abc import Iterator
-from importlib.metadata import PackageNotFoundError, distribution, distributions
+from importlib.metadata import PackageNotFoundError, distribution
 from pathlib import Path
 
 import pytest
 from packaging.requirements import Requirement
-from packaging.specifiers import SpecifierSet
 from packaging.utils import canonicalize_name
 
 from lock import NAMED_BY_TORCH, pins_of
@@ -51,15 +50,12 @@ def test_everything_that_is_asked_for_is_pinned_to_a_version_that_fits(file: str
     assert faults(requirements_of(tomllib.loads((ROOT / file).read_text(encoding="utf-8")))) == set(), "run `make lock`"
 
 
-def test_the_pins_accept_the_oldest_python_and_the_newest() -> None:
-    refusing = []
-    for installed in distributions():
-        metadata = installed.metadata
-        is_as_pinned = metadata["Version"].partition("+")[0] == PINS.get(canonicalize_name(metadata["Name"]))
-        accepted = SpecifierSet(metadata.get("Requires-Python", ""))
-        if is_as_pinned and not ("3.11.0" in accepted and "3.14.0" in accepted):
-            refusing.append(f"{metadata['Name']} needs Python {accepted}")
-    assert refusing == []
+def test_the_project_requires_the_python_that_its_tools_choose() -> None:
+    chosen = (ROOT / ".python-version").read_text(encoding="utf-8").strip()
+    required = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]["requires-python"]
+    assert required.startswith(f">={chosen},")
+    assert f"ARG PYTHON={chosen}." in (ROOT / "Dockerfile").read_text(encoding="utf-8")
+    assert f"image: python:{chosen}-" in (ROOT / ".github/workflows/ci.yml").read_text(encoding="utf-8")
 
 
 @pytest.mark.parametrize(("platform", "is_installed"), [("linux", True), ("darwin", False), ("win32", False)])

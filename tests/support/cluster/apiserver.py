@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import httpx2
 from cryptography.hazmat.primitives import serialization
@@ -42,10 +42,8 @@ API_SERVER = {
     "feature_gates": "TranslateStreamCloseWebsocketRequests=false",
 }
 
-Found = TypeVar("Found")
 
-
-def until(happened: Callable[[], Found | None], what: str) -> Found:
+def until[Found](happened: Callable[[], Found | None], what: str) -> Found:
     """Return the first true answer."""
     deadline = time.monotonic() + TIMEOUT
     while not (found := happened()):

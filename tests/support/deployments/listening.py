@@ -45,7 +45,7 @@ async def serving(reply: Reply, *, host: str = "127.0.0.1", port: int = 0, tls: 
             seen.bodies.append(body)
             await reply(writer)
             await writer.drain()
-        except (ConnectionError, asyncio.IncompleteReadError):
+        except ConnectionError, asyncio.IncompleteReadError:
             pass  # whoever asked hung up, as they should
         finally:
             writer.close()

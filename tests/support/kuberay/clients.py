@@ -88,7 +88,7 @@ class Clients:
         try:
             with self._connect() as client:
                 job = client.get(f"/v1/videos/{job_id}").json()
-        except (httpx2.TransportError, ValueError):  # some tests take the API down
+        except httpx2.TransportError, ValueError:  # some tests take the API down
             return None
         return job if job.get("status") in ("completed", "failed") else None
 

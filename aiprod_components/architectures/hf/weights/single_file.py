@@ -9,7 +9,7 @@ import re
 from collections.abc import Collection, Mapping
 from importlib import import_module
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import torch
 from torch import Tensor, nn
@@ -50,8 +50,6 @@ UNSUPPORTED_TENSORS = {
     "name ltx-2.5-video-vae-conv-bf16.safetensors, or leave vae out",
 }
 
-T = TypeVar("T", bound=Tensor)
-
 
 def open_single_file(
     file: Path,
@@ -86,7 +84,7 @@ def open_single_file(
     return LazyNetwork(network, _fitted(tensors, network, file, part, extension))
 
 
-def _nest_language_model(tensors: dict[str, T], used_submodule: str | None) -> dict[str, T]:
+def _nest_language_model[T: Tensor](tensors: dict[str, T], used_submodule: str | None) -> dict[str, T]:
     """Return a language model in ComfyUI's names as the module `used_submodule` of a multimodal one, and other tensors as they are."""
     own = [key for key in tensors if key.startswith(LANGUAGE_MODEL_PREFIXES)]
     if used_submodule is None or not own:
@@ -123,7 +121,7 @@ def _linear_of_gguf(weight: Any, bias: Tensor, *, dtype: torch.dtype) -> nn.Line
     return layer
 
 
-def _fitted(tensors: dict[str, T], network: nn.Module, file: Path, part: Path, extension: Extension | None) -> dict[str, T]:
+def _fitted[T: Tensor](tensors: dict[str, T], network: nn.Module, file: Path, part: Path, extension: Extension | None) -> dict[str, T]:
     """Return a file's tensors under the network's names. Raises CheckpointError unless they are its weights."""
     named = _translate(tensors, file, part, type(network).__name__, known=network.state_dict())
     if extension is not None:
@@ -170,7 +168,7 @@ def _open_scaled(file: Path, part: str, form: FileAdapter | None, *, dtype: torc
     return {key: tensor.to(dtype) if tensor.itemsize == 1 and tensor.is_floating_point() else tensor for key, tensor in tensors.items()}
 
 
-def _translate(tensors: dict[str, T], file: Path, part: Path, kind: str, *, known: Mapping[str, Tensor]) -> dict[str, T]:
+def _translate[T: Tensor](tensors: dict[str, T], file: Path, part: Path, kind: str, *, known: Mapping[str, Tensor]) -> dict[str, T]:
     tables = import_module("diffusers.loaders.single_file_model").SINGLE_FILE_LOADABLE_CLASSES
     if known.keys() <= tensors.keys() or (table := tables.get(BORROWED_NAME_TABLES.get(kind, kind))) is None:
         return tensors
@@ -186,7 +184,7 @@ def _translate(tensors: dict[str, T], file: Path, part: Path, kind: str, *, know
     return named if tensors.keys() & originals == originals else {**tensors, **named}
 
 
-def _renamed(tensors: dict[str, T], names: Mapping[str, str]) -> dict[str, T]:
+def _renamed[T: Tensor](tensors: dict[str, T], names: Mapping[str, str]) -> dict[str, T]:
     for theirs, ours in names.items():
         tensors = {re.sub(theirs, ours, key): tensor for key, tensor in tensors.items()}
     return tensors

@@ -14,7 +14,7 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 import torch
 from torch import Tensor, nn
@@ -29,13 +29,11 @@ logger = logging.getLogger(__name__)
 
 IN_A_BLOCK = re.compile(r"\.\d+\.")  # matches the names of weights inside numbered blocks
 
-T = TypeVar("T", bound=Tensor)
-
 
 class Extension(Protocol):
     """Extra linear layers that a checkpoint has, but the network's class lacks."""
 
-    def fit(self, network: nn.Module, stored: Mapping[str, T]) -> dict[str, T]:
+    def fit[T: Tensor](self, network: nn.Module, stored: Mapping[str, T]) -> dict[str, T]:
         """Add the layers to `network`, which has no weights yet. Raises CheckpointError.
 
         Return the checkpoint's tensors (`stored`) under the names that the network uses.

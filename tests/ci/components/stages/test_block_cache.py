@@ -99,8 +99,8 @@ def test_requests_that_share_steps_skip_what_each_skips_alone_and_keep_their_lor
     decisions: list[list[set[str]]] = []
     for _ in range(6):
         next_alone, next_together = [stage.step([state])[0] for state in alone], stage.step(together)
-        decisions.append(list(map(skipped, together, next_together)))
-        assert decisions[-1] == list(map(skipped, alone, next_alone))
+        decisions.append(list(map(skipped, together, next_together, strict=True)))
+        assert decisions[-1] == list(map(skipped, alone, next_alone, strict=True))
         alone, together = next_alone, next_together
     assert any(any(step) and not all(step) for step in decisions), "no step has a request that skips beside one that does not"
     torch.testing.assert_close(

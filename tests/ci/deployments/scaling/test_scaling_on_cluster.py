@@ -51,7 +51,7 @@ def told(what, began):
 def readiness(cluster: PooledCluster):
     try:
         return httpx2.get(f"{cluster.url}/readyz", timeout=30, **LOOPBACK).json()
-    except (httpx2.HTTPError, ValueError):
+    except httpx2.HTTPError, ValueError:
         return {}
 
 

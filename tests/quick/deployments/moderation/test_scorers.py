@@ -83,7 +83,7 @@ def test_a_classifier_that_cannot_pad_reads_the_end_of_a_long_text(tmp_path):
     network.save_pretrained(tmp_path)
     windows = [network(torch.tensor([tokens])).logits.softmax(-1)[0].tolist() for tokens in ([0] * 8, [0, 0, 1])]
     found = score("ball " * 8 + "fight", model=str(tmp_path), refuse={"LABEL_0": 1, "LABEL_1": 1}).category_scores
-    assert list(found.values()) == pytest.approx(list(map(max, *windows)))
+    assert list(found.values()) == pytest.approx(list(map(max, *windows, strict=True)))
 
 
 @pytest.mark.parametrize(

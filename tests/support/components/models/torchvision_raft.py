@@ -1,6 +1,6 @@
 """Write what torchvision's RAFT computes with weights that follow from a formula: torchvision_raft.safetensors, for test_raft.py.
 
-pip install --no-deps --target FOLDER "torchvision==0.28.*"
+pip install --no-deps --target FOLDER "torchvision==0.29.*"
 PYTHONPATH=.:FOLDER python -m tests.support.components.models.torchvision_raft
 
 In a folder of its own: beside a torch for CPUs torchvision cannot be imported, and transformers tries to where it is installed.

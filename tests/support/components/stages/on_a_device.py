@@ -212,7 +212,7 @@ def are_alike(one: list[torch.Tensor], other: list[torch.Tensor], *, exactly: bo
     if [part.shape for part in one] != [part.shape for part in other]:
         return False
     if exactly:
-        return all(map(torch.equal, one, other))
+        return all(map(torch.equal, one, other, strict=True))
     levels = {torch.uint8: 2.0}  # of a pixel, after the encoder
     return all(
         torch.allclose(mine.double(), theirs.double(), rtol=1e-4, atol=levels.get(mine.dtype, 1e-4))

@@ -64,7 +64,7 @@ def _make_fault(marker, *, sets_limit):
             try:
                 with marker.open("x", encoding="utf-8") as file:
                     file.write(str(os.getpid()))
-            except (FileExistsError, FileNotFoundError):
+            except FileExistsError, FileNotFoundError:
                 return stage.step(states)
             if sets_limit:  # only here: the cluster's other tests keep the default
                 replica._thread.watchdog.config = StageConfig(hung_seconds=HUNG_SECONDS)

@@ -4,7 +4,7 @@ import secrets
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, TypeVar
+from typing import Any
 
 from sqlalchemy import String, cast, insert, literal, select, update
 
@@ -14,7 +14,6 @@ from deployments.jobs.records import IN_PROGRESS, LIVE, Job, NewJob
 from deployments.jobs.store import JobStore
 from deployments.jobs.tables import jobs
 
-Result = TypeVar("Result")
 FAMILIES = ("miniature",)
 LEASE = 60.0
 AT_ONCE = 8
@@ -87,7 +86,7 @@ def running(database: Database) -> set[str]:
         return set(connection.scalars(select(jobs.c.id).where(jobs.c.status == IN_PROGRESS)))
 
 
-def at_once(work: Callable[[int], Result]) -> list[Result | AiprodError]:
+def at_once[Result](work: Callable[[int], Result]) -> list[Result | AiprodError]:
     """What so many threads get that begin together."""
     barrier = threading.Barrier(AT_ONCE)
 

@@ -18,5 +18,5 @@ def test_a_negative_prompt_is_encoded_once_and_to_the_bits_of_diffusers(folder_o
             encoded = served.stages["text_encoder"].run(EncodePrompt(prompt, negative), NoProgress())
         work.append(counter.get_total_flops())
         (pair,) = encoded.open(torch.device("cpu"))
-        assert all(map(torch.equal, pair, whole.encode_prompt(prompt, negative, max_sequence_length=512)))
+        assert all(map(torch.equal, pair, whole.encode_prompt(prompt, negative, max_sequence_length=512), strict=True))
     assert work[0] == 2 * work[1] == work[2] > 0

@@ -64,7 +64,7 @@ def drawn_in_the_end(handle: Any, call: Any) -> Latents:
     while True:
         try:
             return drawn(handle, call)
-        except (UnavailableError, RayError):
+        except UnavailableError, RayError:
             if time.monotonic() > deadline:
                 raise
             time.sleep(1)

@@ -67,7 +67,7 @@ def test_ranks_skip_as_one_process_does_also_when_a_video_changes_them(ltx2):
         thread.answer(first)
         made = [turn.answer.result(120) for turn in (first, second)]
         wait_until_idle(thread)
-    assert max(map(latents_apart, made, alone)) < TOLERANCE
+    assert max(map(latents_apart, made, alone, strict=True)) < TOLERANCE
 
 
 @pytest.mark.slow

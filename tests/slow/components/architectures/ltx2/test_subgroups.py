@@ -24,4 +24,4 @@ def test_videos_and_an_audio_change_their_ranks(folder_of):
         made = [turn.answer.result(120) for turn in turns]
         wait_until_idle(thread)
     assert {ranks for turn in turns for ranks in turn.steps_on} == {range(2), range(1), range(1, 2)}
-    assert max(map(latents_apart, made, expected)) < TOLERANCE
+    assert max(map(latents_apart, made, expected, strict=True)) < TOLERANCE

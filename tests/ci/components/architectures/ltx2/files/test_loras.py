@@ -119,7 +119,7 @@ def test_whatever_its_layers_are_called_a_lora_does_the_same(folder_of: FolderOf
     without, first = answers(network._transformer, dtype=torch.float32), worn(network, "diffusers")
     assert all(not torch.equal(one, other) for one, other in zip(without, first, strict=True))
     for name in NAMINGS:
-        assert all(map(torch.equal, worn(network, name), first)), name
+        assert all(map(torch.equal, worn(network, name), first, strict=True)), name
 
 
 def test_it_is_what_diffusers_pipeline_makes_of_the_file(folder_of: FolderOf, tmp_path: Path):
@@ -128,7 +128,7 @@ def test_it_is_what_diffusers_pipeline_makes_of_the_file(folder_of: FolderOf, tm
     pipe: Any = LTX2Pipeline.from_pretrained(folder_of("2.3"))
     # Copied: where factors lie in a file's memory decides on the last bits.
     pipe.load_lora_weights(str(tmp_path), weight_name="style.safetensors", low_cpu_mem_usage=False)
-    assert all(map(torch.equal, worn(network, "style"), answers(pipe.transformer, dtype=torch.float32)))
+    assert all(map(torch.equal, worn(network, "style"), answers(pipe.transformer, dtype=torch.float32), strict=True))
 
 
 def test_an_alpha_that_peft_says_counts(folder_of: FolderOf, tmp_path: Path):
