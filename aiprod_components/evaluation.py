@@ -197,8 +197,10 @@ def motion_features(file: Path) -> FeatureExtractor:
     """Return a function that extracts I3D features. `file` is the TorchScript that papers compute FVD with; loading it
     runs its code.
     """
+    from torch.jit._serialization import load  # torch 2.16 has no public function that reads TorchScript, and I3D is published only so
+
     try:
-        i3d: Any = torch.jit.load(file, map_location="cpu")  # pyright: ignore[reportPrivateImportUsage]
+        i3d: Any = load(file, map_location="cpu")
     except (RuntimeError, ValueError, OSError) as error:
         raise CheckpointError(f"{file} is not the TorchScript of I3D; {I3D_HINT}") from error
 
