@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from httpx2 import Request
 
 WRITE_SECONDS = 120.0  # timeout for uploads: the Hub checks all files of a commit before it responds
+MAX_SECONDS = 86_400.0  # people set a huge timeout to mean none, and one above 24 days overflows the wait for a connection
 SKIP_HUB_SECONDS = 60.0  # after a timeout, only the cache is used for this long
 
 _installing = Lock()  # held while `install_timeouts` changes the HTTP client
@@ -40,7 +41,7 @@ def _add_timeouts(request: "Request") -> None:
     else:
         seconds = max(constants.HF_HUB_DOWNLOAD_TIMEOUT, WRITE_SECONDS)
     given = request.extensions.get("timeout", {})
-    limits = {phase: given.get(phase) or seconds for phase in ("connect", "read", "write")}
+    limits = {phase: min(given.get(phase) or seconds, MAX_SECONDS) for phase in ("connect", "read", "write")}
     request.extensions = {"trace": _record_timeouts, **request.extensions, "timeout": given | limits}
 
 

@@ -69,3 +69,8 @@ def test_an_error_has_its_whole_cause(hub):
     hub.outage = 503
     with pytest.raises(HubAwayError, match=r"503 Service Unavailable"):
         fetch_folder(NAME)
+
+
+def test_a_timeout_of_years_is_no_error(hub, monkeypatch):
+    monkeypatch.setattr(huggingface_hub.constants, "HF_HUB_ETAG_TIMEOUT", 1_500_000_000)
+    assert fetch_folder(NAME).is_dir()
