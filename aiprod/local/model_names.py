@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from aiprod_components.errors import InvalidRequestError
+from aiprod_components.files.presence import exists, is_dir, is_file
 from aiprod_components.hub.catalogue import CATALOGUE
 from aiprod_components.hub.repositories import is_named, plain_name
 
@@ -62,7 +63,7 @@ def split_model(model: str, weights: str | None = None, *, plugins: Iterable[str
 
 def holds_model(folder: str) -> bool:
     """Return whether a folder has a model in diffusers' layout, or one that `aiprod train` made."""
-    return any((Path(plain_name(folder)) / file).is_file() for file in (INDEX, MODULAR_INDEX, MODEL_FILE, DENOISER_CONFIG))
+    return any(is_file(Path(plain_name(folder)) / file) for file in (INDEX, MODULAR_INDEX, MODEL_FILE, DENOISER_CONFIG))
 
 
 def resolve_args(
@@ -92,7 +93,7 @@ def resolve_args(
         weights = source
     if weights == DEFAULT_FAMILY and not holds_model(DEFAULT_FAMILY):
         weights = str(SHIPPED_WEIGHTS)
-    if weights is None and model not in FAMILIES and (is_named(model) or "/" in model or Path(model).exists()):
+    if weights is None and model not in FAMILIES and (is_named(model) or "/" in model or exists(Path(model))):
         weights = model
         model = ""
     weights = weights and plain_name(weights)
@@ -159,7 +160,7 @@ def _check_naming(model: str, weights: str | None, *, spell: FormatArgName) -> N
 
 def _is_folder(name: str) -> bool:
     """Return whether it is a folder here, or may be one on the hub."""
-    return is_named(name) or Path(name).is_dir()
+    return is_named(name) or is_dir(Path(name))
 
 
 def check_args(args: Mapping[str, Any], *, spell: FormatArgName = str) -> "FamilyArgs":

@@ -16,6 +16,7 @@ from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.families.model_file import FAMILY, LORA_FILES, MAGNITUDES_FILE, MODEL_FILE, TOKENIZER_FILES
+from aiprod_components.files.presence import is_file, list_matches
 from aiprod_components.hub.repositories import is_named
 from aiprod_components.lora.description import REFERENCE_FACTOR, SIDECAR_FIELDS
 from aiprod_components.lora.headers import ALPHA_FIELDS, CONFIG_KEY, read_metadata
@@ -55,11 +56,11 @@ def model_files(folder: Path, *, repository: str) -> dict[str, Path | bytes]:
             field="run",
         )
     _check_tokenizer(family, folder)
-    others = sorted(file for pattern in OTHER_FILE_PATTERNS for file in folder.glob(pattern))
+    others = sorted(file for pattern in OTHER_FILE_PATTERNS for file in list_matches(folder, pattern))
     model_card = (folder / MODEL_CARD_FILE).read_bytes().replace(PLACEHOLDER, repository.encode())
     # Upload only the samples that the model card links to.
     samples = [file for file in sorted(folder.glob("samples/*.mp4")) if os.fsencode(f"samples/{file.name}") in model_card]
-    files = [file for file in (*_network_files(family, folder), *others, *samples) if file.is_file() and not file.name.startswith(".")]
+    files = [file for file in (*_network_files(family, folder), *others, *samples) if is_file(file) and not file.name.startswith(".")]
     return {MODEL_CARD_FILE: model_card, **{file.relative_to(folder).as_posix(): _without_private(file) for file in files}}
 
 
@@ -89,7 +90,7 @@ def _network_files(family: Family, folder: Path) -> Iterator[Path]:
     """Yield config and weights of each network that a stage would load from the folder."""
     networks = {name for stage in family.architecture.stages for name in family.networks_of(stage)}
     for name in sorted(networks):
-        if (weights := family.file_of(name, folder)).is_file():
+        if is_file(weights := family.file_of(name, folder)):
             family.describe(name, folder)  # a file that is cut is refused here, not by whoever fetches it
             yield from (weights.with_suffix(".json"), weights)
 

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from aiprod_components.errors import InvalidRequestError
+from aiprod_components.files.presence import exists, is_file, list_matches
 from aiprod_components.files.user_files import check_folder, replacing, write_file
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 
@@ -28,7 +29,7 @@ def default_output() -> Path:
 
     On first use, the folder is created as a copy of the installed weights. Later runs continue from the weights in it.
     """
-    if not DEFAULT_OUTPUT.exists():
+    if not exists(DEFAULT_OUTPUT):
         DEFAULT_OUTPUT.parent.mkdir(exist_ok=True)
         with replacing(DEFAULT_OUTPUT) as partial:
             shutil.copytree(SHIPPED_WEIGHTS, partial, copy_function=shutil.copyfile)
@@ -42,16 +43,16 @@ def begin_run(settings: dict[str, Any], *, folder: Path, output: Path, step: int
 
     Raises InvalidRequestError if the folder holds a run with another recipe or another output folder.
     """
-    if (folder / "recipe.yaml").is_file():  # only fine-tuning and pretraining write this file
+    if is_file(folder / "recipe.yaml"):  # only fine-tuning and pretraining write this file
         raise InvalidRequestError(f"{folder} is the run of a LoRA or a new model; name another --folder", field="folder")
     # Refuse a folder whose log or backup is the user's own. A settings file or a checkpoint proves that a run wrote them.
     check_folder(folder, names=("log.jsonl", BACKUP_FOLDER), marks=(SETTINGS, "checkpoint.pt"), field="folder")
     current = {name: value for name, value in settings.items() if name not in MACHINE_FIELDS} | {"output": str(output.resolve())}
     relative_output = os.path.relpath(output.resolve(), folder.resolve())
-    if step and (folder / SETTINGS).is_file():
+    if step and is_file(folder / SETTINGS):
         recorded = json.loads((folder / SETTINGS).read_bytes())
         # The output path may differ in two cases: both folders were copied or moved together, or the recorded path is gone.
-        if recorded.get(RELATIVE_OUTPUT_KEY) == relative_output or not Path(recorded["output"]).exists():
+        if recorded.get(RELATIVE_OUTPUT_KEY) == relative_output or not exists(Path(recorded["output"])):
             recorded["output"] = current["output"]
         # The schedule may change, as long as the new schedule has more steps than the run has taken.
         changeable = ("schedule",) if step < settings["schedule"]["steps"] else ()
@@ -61,8 +62,8 @@ def begin_run(settings: dict[str, Any], *, folder: Path, output: Path, step: int
             raise InvalidRequestError(message, field="folder")
     folder.mkdir(parents=True, exist_ok=True)
     write_file(folder / SETTINGS, json.dumps(current | {RELATIVE_OUTPUT_KEY: relative_output}, indent=2))
-    if not (folder / BACKUP_FOLDER).exists():
+    if not exists(folder / BACKUP_FOLDER):
         with replacing(folder / BACKUP_FOLDER) as partial:
             (partial / "loras").mkdir(parents=True)
-            for file in (*output.glob(f"{settings['component']}.*"), *output.glob("loras/*.safetensors")):
+            for file in (*list_matches(output, f"{settings['component']}.*"), *list_matches(output, "loras/*.safetensors")):
                 shutil.copyfile(file, partial / file.relative_to(output))

@@ -29,6 +29,7 @@ from aiprod_components.families.magnitudes import Magnitudes
 from aiprod_components.families.options import FLOAT8_FRACTIONS, Options
 from aiprod_components.families.signature import Signature
 from aiprod_components.files.file_changes import FileSnapshot
+from aiprod_components.files.presence import is_dir, is_file, list_matches
 from aiprod_components.hub.repositories import HubName, fetch_model, repository_of
 from aiprod_components.lora.description import COMPONENTS
 from aiprod_components.lora.lookup import LoraLookup
@@ -383,7 +384,7 @@ class Family(LoraLookup):
         folders: dict[str, Path | None] = {arg: getattr(self, arg) for arg in HELPER_MODEL_STAGES}
         files = [file for arg, folder in folders.items() if folder not in self.hub_names for file in files_below(arg, folder, "")]
         for option, path in (each for use in self.plugins for each in use.paths.items()):
-            files += files_below(option, path, "") if path.is_dir() else [(option, path)]
+            files += files_below(option, path, "") if is_dir(path) else [(option, path)]
         return files if self.tiny_decoder is None or self.tiny_decoder in self.hub_names else [*files, ("tiny_decoder", self.tiny_decoder)]
 
     def hashed_files(self) -> list[Path]:
@@ -413,12 +414,12 @@ class Family(LoraLookup):
         folders = [] if self.weights is None else [self.weights / "loras"]
         if self.lora_folder is not None:
             folders.append(self.lora_folder)
-        files = (file for folder in folders for file in sorted(folder.glob("*.safetensors")))
+        files = (file for folder in folders for file in sorted(list_matches(folder, "*.safetensors")))
         found = {
             file.stem: file for file in files if file in self.hub_names or file.parent not in self.hub_names
         }  # the cache may hold others
         if (run := self.lora_run) is not None and any(half in found for half in run.halves):  # a step's folder may have one of a pair
-            found = {half: file for half in run.halves if (file := run.folder / f"{half}.safetensors").is_file()} | found
+            found = {half: file for half in run.halves if is_file(file := run.folder / f"{half}.safetensors")} | found
         return found
 
     @property

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from aiprod_components.errors import CheckpointError
+from aiprod_components.files.presence import is_file
 from aiprod_components.lora.description import Shapes
 from aiprod_components.models.configs import read_config, shapes_in
 
@@ -39,7 +40,7 @@ class Component:
 
     def exists(self, name: str, folder: Path | None) -> bool:
         """Return whether the folder has the network's weights. Without a folder, return whether it can get random weights."""
-        return (self.config is not None) if folder is None else (folder / f"{name}.safetensors").is_file()
+        return (self.config is not None) if folder is None else is_file(folder / f"{name}.safetensors")
 
     def describe(self, name: str, folder: Path | None) -> NetworkDescription:
         """Read config and shapes. Raises CheckpointError when they are missing or damaged."""

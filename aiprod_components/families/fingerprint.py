@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from aiprod_components.files.digests import Stamp, digest_of_file, digests_of_files
+from aiprod_components.files.presence import is_dir, is_file, list_matches
 from aiprod_components.models.tensor_file import LONGEST_HEADER
 
 CODE_FOLDER = Path(__file__).parents[1]  # the folder of the package `aiprod_components`
@@ -54,14 +55,14 @@ def files_in(kind: str, folder: Path | None, *patterns: str) -> Iterator[tuple[s
     The name is `kind`, a slash, and the path within the folder, such as "weights/vae.json".
     """
     if folder is not None:
-        files = {file for pattern in patterns for file in folder.glob(pattern) if file.is_file()}
+        files = {file for pattern in patterns for file in list_matches(folder, pattern) if is_file(file)}
         yield from ((f"{kind}/{file.relative_to(folder).as_posix()}", file) for file in files)
 
 
 def files_below(kind: str, folder: Path | None, *endings: str) -> Iterator[tuple[str, Path]]:
     """Like `files_in`, but yield the files with these endings in `folder` and all its subfolders. Links are followed."""
     if folder is not None:
-        files = (file for file in walk(folder) if file.name.endswith(endings) and file.is_file())
+        files = (file for file in walk(folder) if file.name.endswith(endings) and is_file(file))
         yield from ((f"{kind}/{file.relative_to(folder).as_posix()}", file) for file in files)
 
 
@@ -74,8 +75,8 @@ def files_of_package(name: str) -> NamedFiles:
     if found is None:
         return []
     if folders := found.submodule_search_locations:
-        return [file for folder in map(Path, folders) if folder.is_dir() for file in files_below("code", folder, ".py")]
-    return [("code", Path(found.origin))] if found.origin and Path(found.origin).is_file() else []
+        return [file for folder in map(Path, folders) if is_dir(folder) for file in files_below("code", folder, ".py")]
+    return [("code", Path(found.origin))] if found.origin and is_file(Path(found.origin)) else []
 
 
 def sample_of_file(file: Path) -> str:
@@ -134,7 +135,7 @@ def walk(folder: Path, above: frozenset[Path] = frozenset()) -> Iterator[Path]:
         for path in folder.iterdir():
             if path.name.startswith("."):
                 continue
-            if path.is_dir():
+            if is_dir(path):
                 yield from walk(path, above | {real})
             else:
                 yield path

@@ -11,6 +11,7 @@ from pydantic import AfterValidator, Field, FiniteFloat, PositiveInt, Validation
 
 from aiprod_components.diffusion.schedulers import explicit
 from aiprod_components.errors import CheckpointError, InvalidRequestError
+from aiprod_components.files.presence import is_file
 from aiprod_components.files.written_values import Strict, describe_validation_error
 
 MODEL_FILE = "model.json"
@@ -70,7 +71,7 @@ class ModelFile(Strict):
     @staticmethod
     def read(folder: Path) -> "ModelFile | None":
         """Read a folder's file; None if it has none. Raises CheckpointError when it is damaged."""
-        if not (file := folder / MODEL_FILE).is_file():
+        if not is_file(file := folder / MODEL_FILE):
             return None
         try:
             content = json.loads(file.read_bytes())

@@ -14,6 +14,7 @@ from typing import Any
 from aiprod_components.errors import CheckpointError, checkpoint_errors
 from aiprod_components.families.base import Family
 from aiprod_components.families.components import NetworkDescription
+from aiprod_components.files.presence import exists, is_dir
 from aiprod_components.hub.repositories import find_name
 from aiprod_components.models.tensor_file import copy_errors
 
@@ -30,9 +31,9 @@ def with_weights[F: Family](family: F, stage: str, folder: Path) -> F:
     if not networks:
         raise CheckpointError(f"stage {stage} of {family.name} has no weights of its own in the family's folder; leave weights out")
     with copy_errors(folder), checkpoint_errors(folder):
-        if not folder.is_dir():
+        if not is_dir(folder):
             raise CheckpointError(f"{folder} is no folder; name one with the {networks[0]} of stage {stage}, laid out as the family's own")
-        found = [name for name in networks if family.file_of(name, folder).exists()]
+        found = [name for name in networks if exists(family.file_of(name, folder))]
         if networks[0] not in found:
             missing = family.file_of(networks[0], folder)
             raise CheckpointError(f"{missing} is missing, which stage {stage} computes with; put it there, or name another folder")

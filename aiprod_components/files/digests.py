@@ -26,6 +26,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from aiprod_components.errors import CheckpointError
+from aiprod_components.files.presence import is_file
 from aiprod_components.start_cache import locked, start_cache_folder
 
 log = logging.getLogger(__name__)
@@ -194,7 +195,7 @@ def checked_digests(files: Sequence[Path]) -> list[str]:
 def check_as_hashed(folder: Path) -> None:
     """Raise CheckpointError if a model's files have changed since this process hashed them. Call it before a late load."""
     for file, digest in _of_models().given_below(folder).items():
-        if not file.is_file() or checked_digests([file]) != [digest]:
+        if not is_file(file) or checked_digests([file]) != [digest]:
             raise CheckpointError(f"{file} has changed since the server started; restart it to use the new file")
 
 

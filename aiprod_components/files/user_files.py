@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from aiprod_components.errors import InvalidRequestError
+from aiprod_components.files.presence import exists, is_dir, is_file, list_matches
 
 # `replacing` writes to a temporary file, and renames the file when it is complete. This matches the temporary name.
 PARTIAL_FILE_NAME = re.compile(r"\..*\.[0-9a-f]{8}\.partial", re.DOTALL)
@@ -39,9 +40,9 @@ def check_output(path: Path, *, inputs: Iterable[Path | None] = (), field: str =
     """
     if _is_stream(path):  # such as /dev/stdout or a pipe, where no file is replaced
         return
-    if path.is_dir():
+    if is_dir(path):
         raise InvalidRequestError(f"{path} is a folder; name a file in it", field=field)
-    if not path.parent.is_dir():
+    if not is_dir(path.parent):
         raise InvalidRequestError(f"folder {path.parent} does not exist; make it first", field=field)
     if any(each is not None and is_same_file(path, each) for each in inputs):
         raise InvalidRequestError(f"{path} is an input of this command, and would be replaced; name another file", field=field)
@@ -63,11 +64,11 @@ def check_folder(folder: Path, *, names: Iterable[str], marks: Iterable[str] = (
     `names` are the files that the command writes or deletes. `marks` are files that the command writes first, and that no
     other program writes. So a folder with a mark is the command's own, and is accepted. Both are glob patterns.
     """
-    if folder.exists() and not folder.is_dir():
+    if exists(folder) and not is_dir(folder):
         raise InvalidRequestError(f"{folder} is a file; name a folder", field=field)
     if any(any(folder.glob(mark)) for mark in marks):
         return
-    if taken := sorted(path for name in names for path in folder.glob(name)):
+    if taken := sorted(path for name in names for path in list_matches(folder, name)):
         message = f"{taken[0]} was not written by this command, and would be replaced; move it away, or name another folder"
         raise InvalidRequestError(message, field=field)
 
@@ -82,7 +83,7 @@ def is_same_file(one: Path, other: Path) -> bool:
 
 def is_foreign(path: Path) -> bool:
     """Tell whether a file has any content but what `write_editable` wrote."""
-    if _is_stream(path) or not path.exists():
+    if _is_stream(path) or not exists(path):
         return False
     if path.is_dir() or path.stat().st_size > MAX_TEXT_BYTES:
         return True
@@ -141,10 +142,10 @@ def writing(path: Path, *, private: bool = False) -> Iterator[BinaryIO]:
         return
     with replacing(path) as partial:
         # Nobody may open the new content who could not open the old.
-        mode = 0o600 if private or path.exists() else 0o666
+        mode = 0o600 if private or exists(path) else 0o666
         with open(partial, "xb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
             yield file
-        if private and path.exists():
+        if private and exists(path):
             path.chmod(0o600)  # `replacing` copies its mode
 
 
@@ -207,7 +208,7 @@ def _reserve(path: Path) -> bool:
 
 
 def _is_stream(path: Path) -> bool:
-    return bool(DESCRIPTOR_PATH.fullmatch(str(path))) or (path.exists() and not path.is_file() and not path.is_dir())
+    return bool(DESCRIPTOR_PATH.fullmatch(str(path))) or (exists(path) and not is_file(path) and not is_dir(path))
 
 
 def _partial_of(path: Path) -> Path:
@@ -215,7 +216,7 @@ def _partial_of(path: Path) -> Path:
 
 
 def _move(partial: Path, target: Path) -> None:
-    if target.exists():
+    if exists(target):
         shutil.copymode(target, partial)
         with suppress(OSError):  # only root may give a file away
             os.chown(partial, target.stat().st_uid, target.stat().st_gid)

@@ -111,7 +111,7 @@ def fullest_commit(cache: Path, path: str, revision: str) -> str | None:
 
 def files_in_snapshot(cache: Path, commit: str, path: str) -> list[Path]:
     local_path = cache / "snapshots" / commit / path
-    return [file for file in (local_path, *local_path.rglob("*")) if os.path.isfile(file)]  # noqa: PTH113  # Path raises for a forbidden folder
+    return [file for file in (local_path, *local_path.rglob("*")) if file.is_file()]
 
 
 def link_unchanged(repository: str, commit: str, listed: Mapping[str, ListedFile]) -> None:

@@ -26,6 +26,7 @@ from uuid import uuid4
 
 from aiprod_components.errors import AiprodError, CheckpointError, HubAwayError, checkpoint_errors
 from aiprod_components.files.digests import is_planning
+from aiprod_components.files.presence import is_file
 from aiprod_components.hub.cache import COMMIT as COMMIT
 from aiprod_components.hub.cache import (
     MAIN,
@@ -141,7 +142,7 @@ class HubName:
         A file that differs from the Hub's is refused, since the user may have edited it; `pulling` replaces it.
         """
         paths = [str(PurePosixPath(self.path, file)) for file in files]
-        if missing := [path for path in paths if not (self.root / path).is_file()]:
+        if missing := [path for path in paths if not is_file(self.root / path)]:
             self._fetch_missing(missing)
         wrong = self._find_wrong(paths)
         if wrong and _PULL.get() is not None:
@@ -170,12 +171,12 @@ class HubName:
         is_pulled = _PULL.get() is not None
         listed = self._listed if is_pulled else cached_listing(self.repository, self.commit)
         with checkpoint_errors(self.root):
-            return find_wrong(self.root, [path for path in paths if (self.root / path).is_file()], listed, reads_all=is_pulled)
+            return find_wrong(self.root, [path for path in paths if is_file(self.root / path)], listed, reads_all=is_pulled)
 
     def _fetch_missing(self, paths: Collection[str]) -> None:
         link_unchanged(self.repository, self.commit, {path: self._listed[path] for path in paths if path in self._listed})
         has_list = bool(cached_listing(self.repository, self.commit))  # the library stores it with any download
-        if not has_list or not all((self.root / path).is_file() for path in paths):
+        if not has_list or not all(is_file(self.root / path) for path in paths):
             self._download(paths)
 
     def _download(self, paths: Collection[str], *, replaces: bool = False) -> None:

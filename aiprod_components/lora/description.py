@@ -20,6 +20,7 @@ from aiprod_components.errors import CheckpointError, FileChangingError, Invalid
 from aiprod_components.families.cameras import CAMERA_MOVES, move_in_name, normalize_phrases, usual_phrases
 from aiprod_components.families.ranges import FlowShift, NoiseLevel, Scale
 from aiprod_components.files.digests import digest_of_file
+from aiprod_components.files.presence import is_file
 from aiprod_components.files.written_values import matching
 from aiprod_components.hub.repositories import HubName
 from aiprod_components.lora.headers import Layout, Shapes, find_shape_mismatch, read_metadata, read_sidecars, sidecar_names
@@ -120,7 +121,7 @@ class LoraFile:
         if self.origin is not None:
             return hashlib.sha256(str(self.origin).encode()).hexdigest()[:DIGEST_DIGITS]
         files = (self.path, *map(self.path.with_name, sidecar_names(self.path.stem)))
-        digests = (digest_of_file(file) for file in files if file.is_file())
+        digests = (digest_of_file(file) for file in files if is_file(file))
         return hashlib.sha256("".join((self.noise, *digests)).encode()).hexdigest()[:DIGEST_DIGITS]
 
 

@@ -20,6 +20,7 @@ from typing import Any
 from aiprod_components.errors import CheckpointError
 from aiprod_components.files.config_files import read_json
 from aiprod_components.files.file_changes import truncated_file_error
+from aiprod_components.files.presence import is_file
 from aiprod_components.lora.layers import LayerNames, Shape, Shapes, is_of_other_part
 from aiprod_components.models.tensor_file import TensorFile
 
@@ -222,7 +223,7 @@ def sidecar_names(stem: str) -> tuple[str, ...]:
 
 def read_sidecars(path: Path) -> dict[str, Any]:
     """Read the fields of the JSON files beside a LoRA."""
-    files = [file for file in map(path.with_name, sidecar_names(path.stem)) if file.is_file()]
+    files = [file for file in map(path.with_name, sidecar_names(path.stem)) if is_file(file)]
     if empty := next((file for file in files if not file.stat().st_size), None):
         raise truncated_file_error(empty, f"{empty.name} is empty", way_out="write its fields, or delete it")
     read = [read_json(file, refuse=CheckpointError) for file in files]

@@ -19,6 +19,7 @@ from typing import NamedTuple
 
 from aiprod_components.files.config_files import read_yaml
 from aiprod_components.files.digests import digest_of_file
+from aiprod_components.files.presence import is_file, list_matches
 from aiprod_components.files.private_files import make_private_folder
 from aiprod_components.files.user_files import replacing, write_file
 
@@ -46,7 +47,7 @@ def find_run(folder: Path) -> LoraRun | None:
     """
     above_checkpoints = [each.parent for each in (folder, folder.parent) if each.name == "checkpoints"]
     for path in (folder, *above_checkpoints):
-        if (path / "recipe.yaml").is_file() and (path / "data.jsonl").is_file():
+        if is_file(path / "recipe.yaml") and is_file(path / "data.jsonl"):
             return LoraRun(path, str(read_yaml(path / "recipe.yaml").content.get("name")))
     return None
 
@@ -79,7 +80,7 @@ def publish(file: Path, *, family: str, run: Path | None = None) -> None:
 def owner_of(version: Path) -> Path | None:
     """Return the folder of the run that owns a published version's name, or None if that is not recorded."""
     file = version.with_name(version.stem.rpartition("@")[0] + OWNER_FILE_ENDING)
-    return Path(os.fsdecode(file.read_bytes())) if file.is_file() else None
+    return Path(os.fsdecode(file.read_bytes())) if is_file(file) else None
 
 
 def _remove_replaced(folder: Path, name: str) -> None:
@@ -114,7 +115,7 @@ def version_named(stem: str, *keys: str) -> Path | None:
 
 def _versions(keys: Iterable[str]) -> Iterator[Path]:
     for key in dict.fromkeys(keys):
-        yield from _folder_of(key).glob("*@*.safetensors")
+        yield from list_matches(_folder_of(key), "*@*.safetensors")
 
 
 def _folder_of(family: str) -> Path:

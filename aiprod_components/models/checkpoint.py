@@ -15,6 +15,7 @@ from torch import Tensor, nn
 from torch.overrides import TorchFunctionMode
 
 from aiprod_components.errors import CheckpointError, repair_hint
+from aiprod_components.files.presence import is_file
 from aiprod_components.files.unfinished_downloads import check_torch_file
 from aiprod_components.models.configs import read_config
 from aiprod_components.models.tensor_file import TensorFile
@@ -73,7 +74,7 @@ def load_model[M: nn.Module](model_class: type[M], config_class: type, path: Pat
     weights = path.with_suffix(".safetensors")
     description = path.with_suffix(".json")
     for file in (weights, description):
-        if not file.is_file():
+        if not is_file(file):
             raise CheckpointError(f"{file} does not exist; train it with `python -m aiprod.training.miniature` or name another folder")
     config = read_config(config_class, description)
     with _SkipRandomInit():

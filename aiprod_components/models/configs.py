@@ -12,6 +12,7 @@ from typing import Any, ClassVar
 from pydantic import TypeAdapter, ValidationError
 
 from aiprod_components.errors import CheckpointError, InvalidRequestError
+from aiprod_components.files.presence import is_file
 from aiprod_components.models.tensor_file import TensorFile
 
 Stride = tuple[int, int, int]  # in time, height and width
@@ -234,7 +235,7 @@ RAFT_SMALL = RAFTConfig(
 
 def shapes_in(weights: Path) -> dict[str, tuple[int, ...]]:
     """Read the shape of every tensor from the file's header. Raises CheckpointError when it is missing or truncated."""
-    if not weights.is_file():
+    if not is_file(weights):
         raise CheckpointError(f"{weights} does not exist; put it there, or name another folder")
     return TensorFile(weights).shapes
 

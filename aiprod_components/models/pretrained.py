@@ -10,6 +10,7 @@ from safetensors import SafetensorError
 
 from aiprod_components.errors import CheckpointError
 from aiprod_components.files.file_changes import FileSnapshot
+from aiprod_components.files.presence import is_dir, is_file
 from aiprod_components.files.unfinished_downloads import check_download, check_torch_file
 from aiprod_components.models.tensor_file import TensorFile
 
@@ -47,7 +48,7 @@ def load_pretrained(folder: Path, *, reader: Load, network: Any, what: str, opti
         way_out = f"name a folder that `hf download` fetched, or leave {option} out"
         return kind(f"{option} {folder} is not {what} ({why})", hint=way_out)
 
-    if not folder.is_dir():
+    if not is_dir(folder):
         raise refuse("there is no such folder")
     try:
         companion = reader(folder, **LOCAL_ONLY_OPTIONS)  # the tokenizer, processor or config
@@ -75,7 +76,7 @@ def load_unmapped(network: Any, folder: Path, **options: Any) -> tuple[Any, Any]
     for file in files:
         check_download(file)
     with FileSnapshot(files).reading():
-        if not files or (folder / "adapter_config.json").is_file():
+        if not files or is_file(folder / "adapter_config.json"):
             return network.from_pretrained(folder, disable_mmap=True, **options)  # this holds each file in RAM twice for a moment
         config = AutoConfig.from_pretrained(folder, **LOCAL_ONLY_OPTIONS)
         weights = {key: tensor for file in files for key, tensor in _read_weights(file).items()}
@@ -85,16 +86,16 @@ def load_unmapped(network: Any, folder: Path, **options: Any) -> tuple[Any, Any]
         network = type(outline)
         config = outline.config
     loaded, report = network.from_pretrained(None, config=config, state_dict=weights, **options)
-    if loaded.can_generate() and (folder / "generation_config.json").is_file():
+    if loaded.can_generate() and is_file(folder / "generation_config.json"):
         loaded.generation_config = GenerationConfig.from_pretrained(folder, local_files_only=True)
     return loaded, report
 
 
 def _list_weights(folder: Path) -> list[Path]:
     for name in WEIGHTS:
-        if (folder / name).is_file():
+        if is_file(folder / name):
             return [folder / name]
-        if (index := folder / f"{name}.index.json").is_file():
+        if is_file(index := folder / f"{name}.index.json"):
             return [folder / shard for shard in sorted(set(json.loads(index.read_bytes())["weight_map"].values()))]
     return []
 

@@ -26,6 +26,7 @@ from pydantic import BaseModel, Field, NonNegativeInt, ValidationError
 
 from aiprod_components.errors import CheckpointError, FileChangingError, repair_hint
 from aiprod_components.files.file_changes import FileSnapshot, truncated_file_error
+from aiprod_components.files.presence import list_matches
 from aiprod_components.files.unfinished_downloads import check_download
 
 if TYPE_CHECKING:
@@ -302,7 +303,7 @@ def copy_errors(folder: Path) -> Iterator[None]:
 def _find_copy(folder: Path) -> Path | None:
     """Return a file of weights in a folder or its parts that is being copied, or None."""
     with suppress(OSError):  # the caller reports an unreadable folder
-        for file in filter(Path.is_file, (*folder.glob("*.safetensors"), *folder.glob("*/*.safetensors"))):
+        for file in filter(Path.is_file, (*list_matches(folder, "*.safetensors"), *list_matches(folder, "*/*.safetensors"))):
             try:
                 TensorFile(file)
             except CheckpointError as error:

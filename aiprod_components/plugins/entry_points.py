@@ -17,6 +17,7 @@ from pydantic import BaseModel, ValidationError
 from aiprod_components.declarations import LATENTS, PLUGIN_INPUTS, PLUGIN_POOL, Plugin, Sampler, Stage
 from aiprod_components.errors import ConfigError
 from aiprod_components.files.digests import digests_of_files
+from aiprod_components.files.presence import walk_files
 from aiprod_components.graph import BUILT_IN
 
 GROUP = "aiprod.plugins"
@@ -153,9 +154,9 @@ def _files_of(package: str) -> Iterator[tuple[str, Path]]:
     if spec.submodule_search_locations is None:  # a single module
         yield package, Path(spec.origin or "")
     for folder in map(Path, spec.submodule_search_locations or ()):
-        for file in folder.rglob("*"):
+        for file in walk_files(folder):
             relative = file.relative_to(folder)
-            if file.is_file() and not any(part.startswith(".") or part == "__pycache__" for part in relative.parts):
+            if not any(part.startswith(".") or part == "__pycache__" for part in relative.parts):
                 yield f"{package}/{relative.as_posix()}", file
 
 

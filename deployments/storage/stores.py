@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from aiprod_components.errors import ConfigError
+from aiprod_components.files.presence import exists, is_dir
 from aiprod_components.files.private_files import is_private, make_private, make_private_folder
 from deployments.config.settings import ApiArgs
 from deployments.disks import DiskSpace
@@ -134,7 +135,7 @@ def _prepare_folder(folder: Path) -> bytes:
     with translate_folder_errors(folder):
         make_private_folder(folder)
         artifacts = folder / "artifacts"
-        if artifacts.is_dir() and not is_private(artifacts) and has_only_artifacts(artifacts):  # as an earlier release has left it
+        if is_dir(artifacts) and not is_private(artifacts) and has_only_artifacts(artifacts):  # as an earlier release has left it
             make_private(artifacts)
             if not _is_shared(folder):
                 make_private(folder)
@@ -165,7 +166,7 @@ def _pepper(folder: Path) -> bytes:
     if given := os.environ.get("AIPROD_PEPPER"):
         return given.encode()
     path = folder / "pepper"
-    if not path.exists():
+    if not exists(path):
         with tempfile.NamedTemporaryFile(dir=folder) as drawn:  # readable by this user only
             drawn.write(secrets.token_bytes(PEPPER_BYTES))
             drawn.flush()

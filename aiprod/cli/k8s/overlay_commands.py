@@ -18,6 +18,7 @@ from aiprod.cli.sizing.options import LatencyGoal, TypicalRequestFields, typical
 from aiprod.cli.videos.options import dict_without_repeats
 from aiprod.cli.videos.outputs import refuse_stdout
 from aiprod_components.errors import InvalidRequestError
+from aiprod_components.files.presence import exists
 
 if TYPE_CHECKING:
     from aiprod.capacity.pools import Pools
@@ -95,7 +96,7 @@ def init(
     refuse_stdout(output)
     if output.is_file():
         raise InvalidRequestError(f"{output} is a file; name a folder as --output", field="output")
-    if not force and output.exists() and any(output.iterdir()):
+    if not force and exists(output) and any(output.iterdir()):
         way_out = "name another --output, or replace its files with --force"
         raise InvalidRequestError(f"{output} is not empty; {way_out}", field="output")
     from aiprod.capacity.layouts.planner import plan_layout

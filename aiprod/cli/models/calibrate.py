@@ -19,6 +19,7 @@ from aiprod.cli.videos.options import make_warning_printer, with_settings
 from aiprod.cli.videos.outputs import refuse_stdout
 from aiprod_client.settings import VideoSettings
 from aiprod_components.errors import InvalidRequestError
+from aiprod_components.files.presence import is_file
 from aiprod_components.files.user_files import check_output, write_file
 
 if TYPE_CHECKING:
@@ -61,7 +62,7 @@ def calibrate(
     # The output file may already exist with other tables, which are kept. If it exists with any other content,
     # `read_tables` raises an error, so that the file is not overwritten.
     check_output(output)
-    existing_tables = read_tables(output) if output.is_file() else ()
+    existing_tables = read_tables(output) if is_file(output) else ()
     # Calibration needs a plain run: no skipped steps, no draft, and no streaming.
     exact_settings = replace(settings, acceleration=NO_ACCELERATION, draft=None, stream=None)
 

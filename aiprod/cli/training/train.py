@@ -27,6 +27,7 @@ from aiprod.cli.training.workers import train_on
 from aiprod.cli.videos.outputs import refuse_stdout
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.config_files import read_yaml
+from aiprod_components.files.presence import is_file
 
 if TYPE_CHECKING:
     from aiprod.training.finetune.dataset import Watcher
@@ -187,7 +188,7 @@ def _move_name(source: Path) -> dict[str, Any] | None:
 
 
 def _is_model_run(source: Path) -> bool:
-    if not (source / "recipe.yaml").is_file():  # without loading torch
+    if not is_file(source / "recipe.yaml"):  # without loading torch
         return False
     from aiprod.training.pretrain.planner import is_model_run
 

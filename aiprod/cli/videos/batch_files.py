@@ -10,6 +10,7 @@ from typing import Any
 
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files import user_files
+from aiprod_components.files.presence import exists
 
 CHECKSUMS_FILE = ".written.jsonl"  # the journal of written files and their checksums
 BACKUP_FOLDER = ".replaced"  # the subfolder for backups of replaced files that have no checksum
@@ -51,7 +52,7 @@ class WrittenFiles:
         if not is_already_written and self._obstacle(name):
             name = user_files.write_new(path, content).name
         elif not is_already_written:
-            if path.exists() and name not in self._checksums:
+            if exists(path) and name not in self._checksums:
                 (self._folder / BACKUP_FOLDER).mkdir(exist_ok=True)
                 user_files.write_new(self._folder / BACKUP_FOLDER / name, path.read_bytes())
             self._note(name, checksum)  # before writing, so that a kill cannot leave an unrecorded file
@@ -64,7 +65,7 @@ class WrittenFiles:
         path = self._folder / name
         if _identity(path) in self._inputs:
             return "is an input of this batch"
-        if not path.exists() and not path.is_symlink():
+        if not exists(path) and not path.is_symlink():
             return None
         if name in self._checksums:
             return None if _checksum_of(path) in self._checksums[name] else "has been edited"
@@ -79,7 +80,7 @@ class WrittenFiles:
 def read_journal(path: Path) -> list[dict[str, Any]]:
     """Return the whole lines of a file of JSON lines, which may be missing."""
     lines: list[dict[str, Any]] = []
-    for line in path.read_bytes().splitlines() if path.exists() else ():
+    for line in path.read_bytes().splitlines() if exists(path) else ():
         with suppress(ValueError):  # the command was killed while it wrote this line
             lines.append(json.loads(line))
     return lines

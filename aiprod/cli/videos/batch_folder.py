@@ -23,6 +23,7 @@ from aiprod.cli.videos.batch_files import WrittenFiles, add_to_journal, read_jou
 from aiprod.cli.videos.batch_requests import INLINE_DIGEST_LENGTH, Row
 from aiprod.cli.videos.outputs import FORMATS, SUFFIXES
 from aiprod_components.errors import InvalidRequestError
+from aiprod_components.files.presence import exists
 from aiprod_components.files.user_files import write_file
 
 RESULTS_TABLE = "results.csv"
@@ -68,7 +69,7 @@ class BatchFolder:
         self._outcomes = {outcome.id: outcome for outcome in recorded}
         # The files that earlier runs have written: the videos in the journal, and the table.
         listed = {outcome.file for outcome in recorded}
-        if recorded or self._pending.exists():
+        if recorded or exists(self._pending):
             listed.add(RESULTS_TABLE)
         self.files = WrittenFiles(path, listed=listed, inputs=inputs)
 
@@ -90,7 +91,7 @@ class BatchFolder:
         return _with_known_ids(rows, known)
 
     def read_pending(self) -> PendingBatch | None:
-        return PendingBatch(**json.loads(self._pending.read_bytes())) if self._pending.exists() else None
+        return PendingBatch(**json.loads(self._pending.read_bytes())) if exists(self._pending) else None
 
     def write_pending(self, pending: PendingBatch) -> None:
         write_file(self._pending, json.dumps(asdict(pending)))
@@ -105,7 +106,7 @@ class BatchFolder:
     def has_video(self, id: str, digest: str) -> bool:
         """Return whether the video of this very request is here."""
         outcome = self._outcomes.get(id)
-        return outcome is not None and outcome.digest == digest and bool(outcome.file) and (self.path / outcome.file).exists()
+        return outcome is not None and outcome.digest == digest and bool(outcome.file) and exists(self.path / outcome.file)
 
     def outcome_of(self, row: Row) -> Outcome:
         known = self._outcomes.get(row.id)

@@ -13,6 +13,7 @@ from typing import Any
 import yaml
 
 from aiprod_components.extras import install_command
+from aiprod_components.files.presence import is_file
 
 try:
     from kubernetes import client, config
@@ -214,7 +215,7 @@ def _configuration(context: str | None) -> client.Configuration:
     """Choose cluster and user as kubectl does: by the kubeconfig, or in a pod without one by its service account."""
     named = os.environ.get("KUBECONFIG") or "~/.kube/config"
     paths = (Path(each).expanduser() for each in named.split(os.pathsep))
-    files = [path for path in paths if path.is_file() and path.stat().st_size]
+    files = [path for path in paths if is_file(path) and path.stat().st_size]
     configuration = client.Configuration(retries=RETRIES)
     configuration.keep_alive = True  # so that a followed log ends when its connection is dead
     try:

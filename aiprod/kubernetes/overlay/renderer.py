@@ -27,6 +27,7 @@ from aiprod.kubernetes.overlay.config_check import check_on_pools
 from aiprod.kubernetes.overlay.pods import CACHE_CLAIM, DOWNLOAD_ANNOTATION, PART_OF, SUPERVISOR, Object, Pods
 from aiprod_components.errors import ConfigError, InvalidRequestError
 from aiprod_components.files.config_files import FAST_LOADER, read_yaml
+from aiprod_components.files.presence import exists, is_file
 from aiprod_components.files.text_files import read_text
 from aiprod_components.files.user_files import write_file
 from aiprod_components.files.written_values import read_model
@@ -90,9 +91,9 @@ def check_files(files: Mapping[str, str]) -> None:
 
 def refuse_stale(folder: Path) -> None:
     """Raise ConfigError if an overlay, or one that it builds on, has not been rendered."""
-    if not (folder / KUSTOMIZATION).is_file():
+    if not is_file(folder / KUSTOMIZATION):
         return
-    if (folder / POOLS).is_file() and (folder / CONFIG).is_file():
+    if is_file(folder / POOLS) and is_file(folder / CONFIG):
         if stale := ", ".join(stale_files(folder)):
             way_out = f"run `aiprod k8s render {shlex.quote(str(folder))}`"
             raise ConfigError(f"{folder} has stale files ({stale}); {way_out}", field="source")
@@ -182,7 +183,7 @@ def _read_template(overlay: Path) -> Object:
     """Read the overlay's own worker.yaml, else that of its base."""
     bases = [overlay / part for part in _parts(overlay) if not part.startswith(f"{SHIPPED.name}/")]
     places = [folder / "worker.yaml" for folder in (overlay, *bases, SHIPPED / "base")]
-    path = next(filter(Path.is_file, places))
+    path = next(filter(is_file, places))
     match template := _read(path):
         case {
             "metadata": {"labels": dict()},
@@ -201,7 +202,7 @@ def _checksum(text: str) -> str:
 
 def _is_edited(path: Path) -> bool:
     """Return whether a file is not as rendering wrote it. Releases before 0.5.0 wrote the first line, and no checksum."""
-    text = path.read_text(encoding="utf-8", errors="replace") if path.exists() else ""
+    text = path.read_text(encoding="utf-8", errors="replace") if exists(path) else ""
     if not text.strip() or (CHECKSUM not in text and ANY_GENERATED_HEADER.search(text)):
         return False
     try:

@@ -25,6 +25,7 @@ from aiprod.training.data.split import SplitSummary, split_video
 from aiprod_components.devices.cores import usable_cores
 from aiprod_components.errors import CancelledError, InvalidMediaError, InvalidRequestError
 from aiprod_components.families.fingerprint import sample_of_file
+from aiprod_components.files.presence import exists, is_dir, is_file, list_matches
 from aiprod_components.files.user_files import write_file
 from aiprod_components.files.written_values import Strict
 from aiprod_components.media.films import is_image
@@ -61,7 +62,7 @@ def list_source_videos(source: Path, output: Path) -> list[Path]:
 
     Raises InvalidRequestError if the folder has no films, or is also the output folder.
     """
-    if not source.is_dir():
+    if not is_dir(source):
         return [source]
     output_folder = output.resolve()
     if output_folder == source.resolve():
@@ -129,7 +130,7 @@ class _SplitTask:
         try:
             outcome = split_video(self.film, name_clip, longest=record.longest, side=record.side, watch=watch)
         except InvalidMediaError as error:
-            clips = list(takewhile(Path.exists, map(name_clip, count(1))))
+            clips = list(takewhile(exists, map(name_clip, count(1))))
             if not clips:
                 self.file.unlink()
             return SplitResult(self.film, clips, error=error)
@@ -171,10 +172,10 @@ class _Records:
         self._output = output
         self._longest = longest
         self._side = side
-        self._known = {file: Record.model_validate_json(file.read_bytes()) for file in (output / RECORDS_FOLDER).glob("*.json")}
+        self._known = {file: Record.model_validate_json(file.read_bytes()) for file in list_matches(output / RECORDS_FOLDER, "*.json")}
         # Some file systems ignore case.
         self._prefixes = {prefix.casefold() for record in self._known.values() for prefix in (record.prefix, *record.earlier)}
-        self._files = list(list_files(output)) if output.is_dir() else []
+        self._files = list(list_files(output)) if is_dir(output) else []
         self._clips = defaultdict[str, list[Path]](list)  # by their prefixes
         for file in self._files:
             if found := re.fullmatch(r"(.+)-\d{4,}\.mp4", printable_name(file.relative_to(output)), re.DOTALL):
@@ -197,7 +198,7 @@ class _Records:
         clips = sorted(self._clips.get(known.prefix.casefold(), ()))
         if known.outcome is not None:  # a later number is the user's
             numbered = (_clip_file(self._output, known.prefix, number) for number in range(1, outcome.clips + 1))
-            clips = [clip for clip in numbered if clip.exists()]
+            clips = [clip for clip in numbered if exists(clip)]
         is_same = (known.longest, known.side) == (self._longest, self._side)
         if not clips:  # they were deleted, or it had none. Other clips must not get their names, and so their captions
             had_none = known.outcome is not None and not outcome.clips
@@ -215,7 +216,7 @@ class _Records:
         prefixes = (name if number == 1 else f"{name}_{number}" for number in count(1))
         while True:
             prefix = next(each for each in prefixes if each.casefold() not in self._prefixes)
-            if (first := _clip_file(self._output, prefix, 1)).exists():
+            if exists(first := _clip_file(self._output, prefix, 1)):
                 raise InvalidRequestError(f"{first} exists already; name another folder with -o", field="output")
             if prefix.casefold() not in self._clips and self._mentioned.isdisjoint(_prefixes_in(f"{prefix}-0001")):
                 self._prefixes.add(prefix.casefold())
@@ -229,6 +230,6 @@ class _Records:
         tables = [file for file in strays if file.suffix.lower() in TABLE_ENDINGS or file.name.lower() in (*VIDEO_LISTS, *TEXT_TABLES)]
         texts = [
             *(printable_name(file.name) for file in strays),
-            *(file.read_bytes().decode(errors="replace") for file in tables if file.is_file()),
+            *(file.read_bytes().decode(errors="replace") for file in tables if is_file(file)),
         ]
         return {prefix for text in texts for prefix in _prefixes_in(text)}

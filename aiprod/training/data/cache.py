@@ -31,6 +31,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.families.fingerprint import files_below, files_in, fingerprint_of
 from aiprod_components.families.training import LATENTS_KEY, Codec
+from aiprod_components.files.presence import is_dir
 from aiprod_components.files.user_files import write_file
 from aiprod_components.local import LocalStages, NoProgress
 from aiprod_components.media.controls import CONTROLS
@@ -272,7 +273,7 @@ def _fingerprint(family: Family, stage: str) -> str:
             named[network] = str(name)
         elif (folder := family.folder_of(network)) is not None:
             weights += files_in(network, folder, f"{network}.safetensors", f"{network}.json")
-            weights += files_below(network, folder / network if (folder / network).is_dir() else None, ".safetensors", ".json")
+            weights += files_below(network, folder / network if is_dir(folder / network) else None, ".safetensors", ".json")
             if stage == "text_encoder":
                 weights += files_in("tokenizer", folder, "tokenizer/*")
     tables = {"family": family.name, "stage": stage, "options": asdict(family.options), "given": sorted(family.required_fields), **named}

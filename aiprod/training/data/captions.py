@@ -22,6 +22,7 @@ from aiprod.training.data.rows import Row
 from aiprod_components.devices.cores import usable_cores
 from aiprod_components.devices.detection import attention_for_any_length, lacks_bfloat16
 from aiprod_components.errors import AiprodError, CheckpointError, ConfigError, shown
+from aiprod_components.files.presence import is_file
 from aiprod_components.files.user_files import write_file
 from aiprod_components.media.films import scan_video_file
 from aiprod_components.models.pretrained import first_sentence, load_unmapped
@@ -161,7 +162,7 @@ def write_caption_files(
 
 def _has_text(file: Path) -> bool:
     try:
-        return file.is_file() and bool(file.read_text(encoding="utf-8", errors="replace").strip())
+        return is_file(file) and bool(file.read_text(encoding="utf-8", errors="replace").strip())
     except OSError:  # what cannot be read is not overwritten
         return True
 

@@ -134,7 +134,7 @@ class FileFinder:
 
     def follow(self, folder: Path, path: Path) -> Path:
         """Return the subfolder that a path means, whose parts are found like names."""
-        for part in () if os.path.isdir(folder / path) else path.parts:  # noqa: PTH112 - Path.is_dir raises for a name that is too long
+        for part in () if (folder / path).is_dir() else path.parts:
             if (found := folder / part if part in ("/", "..") else self.find(folder, part)) is None:
                 break
             folder = found

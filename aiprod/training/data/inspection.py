@@ -21,6 +21,7 @@ from aiprod.training.data.defects import DefectFinder
 from aiprod_components.devices.cores import usable_cores
 from aiprod_components.errors import InvalidMediaError
 from aiprod_components.files.digests import Digests
+from aiprod_components.files.presence import exists, is_file
 from aiprod_components.media.films import FrameCallback, VideoFileInfo, scan_video_files
 from aiprod_components.values import VideoShape
 
@@ -131,9 +132,9 @@ def _bucket_seconds(bucket: VideoShape | NoBucket) -> float:
 
 def _digest_of(digests: Digests, file: Path) -> str | InvalidMediaError:
     try:
-        if file.is_file():
+        if is_file(file):
             return digests.of(file)
-        problem = "is no file that can be read" if file.exists() else "does not exist"
+        problem = "is no file that can be read" if exists(file) else "does not exist"
     except OSError as error:
         problem = f"cannot be opened: {error.strerror}"
     return InvalidMediaError.about(file.name, problem)

@@ -36,6 +36,7 @@ from aiprod.training.data.parts import PART_COLUMNS
 from aiprod.training.data.translations import ENDING, read_translations
 from aiprod_components.errors import EncodingError, InvalidRequestError, shown
 from aiprod_components.files.generated import is_generated
+from aiprod_components.files.presence import exists, is_dir
 from aiprod_components.files.tables import read_table
 from aiprod_components.files.tables.records import Record, Table, find_column
 from aiprod_components.files.text_files import read_user_text
@@ -105,12 +106,12 @@ def read_rows(source: Path, *, encoding: str | None = None) -> list[Row]:
 
     `encoding` is that of the captions and tables which are not UTF-8.
     """
-    if not source.exists():
+    if not exists(source):
         raise InvalidRequestError(f"{source} does not exist; name a folder of clips, or a table in JSON, JSON lines or CSV", field="data")
     if source.suffix.lower() in CONFIG_ENDINGS and source.is_file():
         raise InvalidRequestError(f"{source} is a config, and lists no clips; name the folder or the table of your clips", field="data")
     folders = FileFinder(encoding)
-    if source.is_dir():
+    if is_dir(source):
         rows = list(_in_folder(source, folders))
         root = source
         way_out = "put mp4, mov or webm files there, each with its caption in a .txt"
@@ -124,7 +125,7 @@ def read_rows(source: Path, *, encoding: str | None = None) -> list[Row]:
         rows = _with_companions(rows, kind, root, folders)
     if not rows:
         raise InvalidRequestError(f"{source} has no clips; {way_out}", field="data")
-    aside = find_excluded_files((row.video for row in rows), root) if source.is_dir() else {}
+    aside = find_excluded_files((row.video for row in rows), root) if is_dir(source) else {}
     return [replace(row, error=aside[row.video]) if row.video in aside else row for row in rows]
 
 

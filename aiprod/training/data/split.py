@@ -18,6 +18,7 @@ import torch
 from aiprod.training.data.defects import Bars, find_bars
 from aiprod.training.data.scenes import Piece, SceneSplitter
 from aiprod_components.errors import InvalidMediaError
+from aiprod_components.files.presence import exists
 from aiprod_components.files.user_files import replacing
 from aiprod_components.media.archives import ArchiveReader, DamageReport, Frame, Planes, open_archive
 from aiprod_components.media.audio import AudioBlock
@@ -128,7 +129,7 @@ class _ClipWriter:
         outcome.clips += 1
         outcome.cropped += any(bars)
         file = self._name_clip(outcome.clips)
-        if file.exists():
+        if exists(file):
             return
         # The frame that is on the screen, up to half a period early, since times are rounded.
         shown = (piece.frames[bisect_right(times, times[0] + (number + 0.49) / rate) - 1] for number in range(count))

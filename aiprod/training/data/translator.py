@@ -10,6 +10,7 @@ from aiprod.training.data.rows import Row, normalize_caption
 from aiprod.training.data.translations import Translations, read_translations, translations_file
 from aiprod.training.data.triggers import PLACEHOLDER
 from aiprod_components.errors import AiprodError, InvalidRequestError, shown
+from aiprod_components.files.presence import exists
 from aiprod_components.files.user_files import write_file
 from aiprod_components.models.text.languages import find_language, find_script, languages
 
@@ -72,7 +73,7 @@ def _add_language(row: Row, language: str, captioner: Captioner) -> None:
     file = translations_file(row.video)
 
     def read() -> Translations:
-        return read_translations(file) if file.exists() else Translations(caption=row.caption, languages={})
+        return read_translations(file) if exists(file) else Translations(caption=row.caption, languages={})
 
     if read().of(row.caption).get(language, "").strip():
         return

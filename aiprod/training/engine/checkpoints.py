@@ -14,6 +14,7 @@ import torch
 
 from aiprod_components.errors import CheckpointError
 from aiprod_components.files.digests import checked_digests
+from aiprod_components.files.presence import is_file, list_matches
 from aiprod_components.files.user_files import remove_partials, replacing
 
 CHECKPOINT = "checkpoint.pt"
@@ -45,7 +46,7 @@ def hash_shard(file: Path) -> str:
 def list_checkpoints(folder: Path) -> list[Path]:
     """Return the checkpoints, the newest first."""
     older = _by_step(folder, OLDER_CHECKPOINT)
-    newest = [folder / CHECKPOINT] if (folder / CHECKPOINT).is_file() else []
+    newest = [folder / CHECKPOINT] if is_file(folder / CHECKPOINT) else []
     return [*newest, *(older[step] for step in sorted(older, reverse=True))]
 
 
@@ -59,7 +60,7 @@ def write_checkpoint(state: Mapping[str, Any], folder: Path, *, after_step: int)
     remove_partials(folder)
     with replacing(folder / CHECKPOINT) as partial:
         _save(state, partial)
-        if (folder / CHECKPOINT).is_file():
+        if is_file(folder / CHECKPOINT):
             (folder / CHECKPOINT).replace(folder / f"checkpoint-{after_step:06}.pt")
     # Other ranks may be writing the shards of a later step.
     oldest = min(_by_step(folder, OLDER_CHECKPOINT), default=state["step"])
@@ -76,7 +77,7 @@ def write_frozen(weights: Mapping[str, torch.Tensor], folder: Path) -> None:
 def read_frozen(folder: Path) -> dict[str, torch.Tensor] | None:
     """Return the frozen weights that a run began with, or None if their file is missing or damaged."""
     file = folder / FROZEN
-    return _load(file, mmap=True) if file.is_file() and _is_whole(file) else None
+    return _load(file, mmap=True) if is_file(file) and _is_whole(file) else None
 
 
 def read_checkpoint(folder: Path, *, mmap: bool = False) -> dict[str, Any]:
@@ -112,7 +113,7 @@ def remove_checkpoints(folder: Path) -> None:
 
 
 def _by_step(folder: Path, pattern: re.Pattern[str]) -> dict[int, Path]:
-    matches = ((pattern.fullmatch(path.name), path) for path in folder.glob("*"))
+    matches = ((pattern.fullmatch(path.name), path) for path in list_matches(folder, "*"))
     return {int(match[1]): path for match, path in matches if match}
 
 
@@ -134,7 +135,7 @@ def _is_usable(file: Path) -> bool:
     folder = file.parent / state["shards"]
     digests: dict[str, str] = state.get(SHARD_DIGESTS, {})  # checkpoints of earlier releases have none
     shards = [folder / name for name in digests]
-    return all(each.is_file() for each in (folder / ".metadata", *shards)) and checked_digests(shards) == list(digests.values())
+    return all(is_file(each) for each in (folder / ".metadata", *shards)) and checked_digests(shards) == list(digests.values())
 
 
 def _is_whole(file: Path) -> bool:

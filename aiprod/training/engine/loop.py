@@ -48,6 +48,7 @@ from aiprod.training.engine.ranks import (
 )
 from aiprod.training.engine.skipped_steps import SkippedSteps, SkipReason
 from aiprod_components.errors import InvalidMediaError
+from aiprod_components.files.presence import is_file
 from aiprod_components.files.user_files import write_file
 from aiprod_components.files.written_values import Strict
 
@@ -322,7 +323,7 @@ class Loop:
 def read_log(log: Path) -> list[dict[str, Any]]:
     """Return the records of a log, without lines that a crash has damaged."""
     records: list[dict[str, Any]] = []
-    for line in log.read_bytes().splitlines() if log.is_file() else ():
+    for line in log.read_bytes().splitlines() if is_file(log) else ():
         with suppress(ValueError):
             records.append(json.loads(line))
     return records

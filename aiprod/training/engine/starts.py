@@ -15,6 +15,7 @@ import yaml
 
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.config_files import read_yaml
+from aiprod_components.files.presence import exists, is_file
 from aiprod_components.files.user_files import is_same_file, write_file
 
 RECIPE_FILE = "recipe.yaml"  # the run's settings
@@ -31,7 +32,7 @@ Row = Mapping[str, Any]
 
 
 def is_run(folder: Path) -> bool:
-    return (folder / RECIPE_FILE).is_file()
+    return is_file(folder / RECIPE_FILE)
 
 
 def check_own_folder(run: Path, folder: Path | None) -> None:
@@ -42,7 +43,7 @@ def check_own_folder(run: Path, folder: Path | None) -> None:
 
 def read_recorded_clips(folder: Path) -> list[dict[str, Any]]:
     """Return the clips that were recorded when the run last started; an empty list for a new run."""
-    if not (folder / CLIPS_FILE).is_file():
+    if not is_file(folder / CLIPS_FILE):
         return []
     # Split as bytes: `str.splitlines` would also split at U+2028, which a caption may contain.
     lines = (folder / CLIPS_FILE).read_bytes().splitlines()
@@ -74,7 +75,7 @@ def record_start(settings: Mapping[str, Any], rows: Sequence[Row], folder: Path,
         clips = _compare_clips(read_recorded_clips(folder), rows)
     if changed or clips:
         record = {"time": datetime.now(UTC).isoformat(timespec="seconds"), "steps": steps, "settings": changed, "clips": clips}
-        earlier = (folder / CHANGES_FILE).read_text(encoding="utf-8") if (folder / CHANGES_FILE).is_file() else ""
+        earlier = (folder / CHANGES_FILE).read_text(encoding="utf-8") if is_file(folder / CHANGES_FILE) else ""
         write_file(folder / CHANGES_FILE, earlier + json.dumps(record) + "\n")
     write_settings(settings, folder)
     write_recorded_clips(rows, folder)
@@ -87,7 +88,7 @@ def record_start(settings: Mapping[str, Any], rows: Sequence[Row], folder: Path,
 def unseen_clips(rows: Sequence[Row], folder: Path, *, steps: Mapping[str, int]) -> dict[str, list[str]]:
     """Return the names of the clips that are new, gone or changed since the last step, also where a start has noted them."""
     unseen = _compare_clips(read_recorded_clips(folder), rows)
-    for line in (folder / CHANGES_FILE).read_bytes().splitlines() if (folder / CHANGES_FILE).is_file() else ():
+    for line in (folder / CHANGES_FILE).read_bytes().splitlines() if is_file(folder / CHANGES_FILE) else ():
         if (record := json.loads(line))["steps"] == steps:
             unseen |= {kind: [*unseen.get(kind, ()), *names] for kind, names in record["clips"].items()}
     return unseen
@@ -105,7 +106,7 @@ def check_same_dataset(rows: Sequence[Row], folder: Path, *, data: str, begun_on
     """
     noted = read_recorded_clips(folder)
     previous, current = ({row["digest"] for row in each if row.get("reason") is None} for each in (noted, rows))
-    is_beside = Path(begun_on).exists() and not is_same_file(Path(begun_on), Path(data))
+    is_beside = exists(Path(begun_on)) and not is_same_file(Path(begun_on), Path(data))
     if 2 * len(previous & current) < min(len(previous), len(current)) or (is_beside and _compare_clips(noted, rows)):
         resume_command = shlex.join(["aiprod", "train", str(folder), f"data={data}"])
         raise InvalidRequestError(

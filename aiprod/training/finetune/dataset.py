@@ -24,6 +24,7 @@ from aiprod.training.finetune.recipe import TuningRecipe
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.families.base import Family
 from aiprod_components.files.config_files import read_yaml
+from aiprod_components.files.presence import exists, is_file
 from aiprod_components.values import VideoShape
 
 MAX_SHOWN_NOTES = 5  # max number of clips whose notes are printed; `aiprod data check` shows all
@@ -50,8 +51,8 @@ def check_dataset(recipe: TuningRecipe, family: Family, watcher: Watcher, *, fol
 
     Raises InvalidRequestError if no clip can be used, or if clips of a new run lack captions.
     """
-    is_resumed = (folder / CLIPS_FILE).is_file()
-    if is_resumed and not Path(recipe.data).exists():
+    is_resumed = is_file(folder / CLIPS_FILE)
+    if is_resumed and not exists(Path(recipe.data)):
         raise InvalidRequestError(
             f"{recipe.data} does not exist; name the place that the clips have now: aiprod train {folder} data=CLIPS", field="data"
         )
@@ -97,7 +98,7 @@ def check_dataset(recipe: TuningRecipe, family: Family, watcher: Watcher, *, fol
 
 def check_new_encoding(clips: Sequence[Clip], encoding: str | None, *, folder: Path) -> None:
     """Raise InvalidRequestError if an encoding that a begun run is given turns its captions into other text."""
-    if encoding is None or not (folder / CLIPS_FILE).is_file() or read_yaml(folder / RECIPE_FILE).content.get("encoding") == encoding:
+    if encoding is None or not is_file(folder / CLIPS_FILE) or read_yaml(folder / RECIPE_FILE).content.get("encoding") == encoding:
         return
     trained = defaultdict[str, list[str]](list)
     for line in read_recorded_clips(folder):
@@ -130,7 +131,7 @@ def _with_recorded_captions(rows: Sequence[Row], data: Path, *, folder: Path) ->
     noted = {name: line for line in lines if line["bucket"] is not None and times[name := normalize_caption(line["video"])] == 1}
     named = {normalize_caption(row.name): row for row in reversed(rows)}
     for name, line in noted.items():
-        if name not in named and not (data / line["video"]).is_file():
+        if name not in named and not is_file(data / line["video"]):
             continue
         row = named.get(name) or Row(name, data / line["video"], line["caption"])
         reference, mask = (file if line.get(kind, True) else None for kind, file in (("reference", row.reference), ("mask", row.mask)))
@@ -167,7 +168,7 @@ def read_used_clips(folder: Path) -> list[ClipRecord]:
 
 def order_as_last_start(clips: Sequence[Clip], recipe: TuningRecipe, family: Family, *, folder: Path) -> list[Clip]:
     """Return the clips in the order and with the captions of the run's last start. Those that are new or changed follow them."""
-    if not (folder / CLIPS_FILE).is_file():
+    if not is_file(folder / CLIPS_FILE):
         return list(clips)
     then = read_used_clips(folder)
     key = clip_key(then)

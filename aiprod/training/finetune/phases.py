@@ -14,6 +14,7 @@ from aiprod.training.finetune.recipe import Name
 from aiprod.training.hooks import hooks_of
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
+from aiprod_components.files.presence import exists
 from aiprod_components.files.user_files import sync
 from aiprod_components.files.written_values import Strict, read_model
 from aiprod_components.models.checkpoint import save_model
@@ -71,7 +72,7 @@ def _create_random_denoiser(curriculum: Curriculum, folder: Path) -> Path | None
     hooks = hooks_of(family)
     if family.has(COMPONENT):
         return None
-    if not family.file_of(COMPONENT, subfolder).exists():
+    if not exists(family.file_of(COMPONENT, subfolder)):
         with torch.random.fork_rng():
             torch.manual_seed(0)
             network = hooks.untrained(family)

@@ -44,6 +44,7 @@ from aiprod_components.architectures import check_packages, make_family, pin_nam
 from aiprod_components.errors import InvalidRequestError, UnknownModelError
 from aiprod_components.families.base import Family
 from aiprod_components.families.training import Expert
+from aiprod_components.files.presence import exists
 from aiprod_components.files.user_files import check_folder
 from aiprod_components.hub.catalogue import CATALOGUE
 from aiprod_components.media.films import read_film
@@ -116,7 +117,7 @@ class Run:
 
     @property
     def has_ended(self) -> bool:
-        return all(file.exists() for file in self.results)
+        return all(exists(file) for file in self.results)
 
     @property
     def warning(self) -> str | None:

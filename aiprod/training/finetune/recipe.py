@@ -20,6 +20,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.families.model_file import VideoSize
 from aiprod_components.families.stage_weights import with_weights
 from aiprod_components.families.training import Expert
+from aiprod_components.files.presence import exists, is_file
 from aiprod_components.files.written_values import EncodingName, Strict, correct_slips, describe_validation_error, read_model
 from aiprod_components.media.controls import CONTROLS
 
@@ -205,7 +206,7 @@ def has_ended(recipe: TuningRecipe, family: Family, *, folder: Path) -> bool:
     """Return whether a run has its LoRAs, and they are those of its last step. Its checkpoints may have been deleted."""
     files = lora_files(recipe, family, folder=folder)
     steps = (saved_step(folder / expert.label) for expert in experts_of(recipe, family))
-    return all(file.is_file() for file in files) and all(step in (0, recipe.steps) for step in steps)
+    return all(is_file(file) for file in files) and all(step in (0, recipe.steps) for step in steps)
 
 
 def trained_family(recipe: TuningRecipe, family: Family) -> Family:
@@ -229,7 +230,7 @@ def read_tuning_recipe(folder: Path) -> TuningRecipe:
 
 def _located(path: str, starts: Iterable[Path]) -> str:
     """Return a path as it is, unless it means something else from here. Names on the hub are found nowhere, and stay."""
-    place = next((start / path for start in starts if (start / path).exists()), None)
+    place = next((start / path for start in starts if exists(start / path)), None)
     return path if place is None or is_same_path(path, str(place)) else str(place)
 
 

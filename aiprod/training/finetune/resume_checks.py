@@ -19,6 +19,7 @@ from aiprod.training.finetune.recipe import CHANGEABLE_FIELDS, PATH_FIELDS, Tuni
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.files.digests import digest_of_file
+from aiprod_components.files.presence import is_file
 from aiprod_components.hub.repositories import is_named
 
 STEP_INPUTS_KEY = "seen"  # under this key, a checkpoint stores the settings of its last step (see `describe_step_inputs`)
@@ -48,7 +49,7 @@ def describe_step_inputs(recipe: TuningRecipe, family: Family) -> dict[str, Any]
     # `is_named` is true for a name on the Hugging Face Hub, and false for a local path.
     if (weights := recipe.denoiser or recipe.weights) is not None and not is_named(weights):
         file = family.file_of(family.networks_of("denoiser")[0], Path(weights))
-        inputs[BASE_WEIGHTS_KEY] = digest_of_file(file) if file.is_file() else None
+        inputs[BASE_WEIGHTS_KEY] = digest_of_file(file) if is_file(file) else None
     return inputs
 
 

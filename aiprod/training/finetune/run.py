@@ -43,6 +43,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.families.stage_weights import with_weights
 from aiprod_components.families.training import Expert, Placement, TrainedNetwork
+from aiprod_components.files.presence import is_file
 from aiprod_components.files.user_files import replacing, write_file
 
 LOCK_FILE = ".lock"
@@ -145,8 +146,8 @@ def _memory_errors(recipe: TuningRecipe, what: str, *, way_out: str) -> Iterator
 
 def _has_ended(run: Run, expert: Expert[Family], file: Path) -> bool:
     """Return whether a result is that of the last step. Whole weights of fewer steps stay until they are replaced."""
-    is_current = run.recipe.kind != "full" or (run.folder / EXPORTED_MARKER).is_file()
-    return is_current and file.is_file() and saved_step(run.folder / expert.label) == run.recipe.steps
+    is_current = run.recipe.kind != "full" or is_file(run.folder / EXPORTED_MARKER)
+    return is_current and is_file(file) and saved_step(run.folder / expert.label) == run.recipe.steps
 
 
 def _train(
@@ -319,7 +320,7 @@ class _Result:
 
     def set_aside(self, place: Path) -> None:
         """Move the LoRA with which a run of fewer steps ended: it must not pass for the result."""
-        if self._adapters is not None and (file := self._run.folder / self._name).is_file():
+        if self._adapters is not None and is_file(file := self._run.folder / self._name):
             place.mkdir(parents=True, exist_ok=True)
             file.replace(place / self._name)
 
@@ -339,7 +340,7 @@ class _Result:
             return TrainedModel(export_weights(self._network, place, family=family))
         place.mkdir(parents=True, exist_ok=True)
         export_lora(self._adapters, place / self._name, expert=self._expert, reference=recipe.reference, predict=self._predict)
-        partners = [file for file in self._run.results if file.name != self._name and file.is_file()]
+        partners = [file for file in self._run.results if file.name != self._name and is_file(file)]
         for file in partners if place != self._run.folder else ():  # samples show both transformers' LoRAs
             with replacing(place / file.name) as partial_file:
                 shutil.copyfile(file, partial_file)

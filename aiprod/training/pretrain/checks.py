@@ -16,6 +16,7 @@ from aiprod_components.evaluation import motion_features
 from aiprod_components.extras import install_command
 from aiprod_components.families.base import RANDOM_WEIGHTS
 from aiprod_components.families.model_file import FAMILY, MODEL_FILE
+from aiprod_components.files.presence import exists, is_dir, is_file
 from aiprod_components.files.user_files import PARTIAL_FILE_NAME, check_folder
 from aiprod_components.hub.repositories import fetch_folder
 from aiprod_components.models.depth_model import load_depth_model
@@ -51,7 +52,7 @@ def check_output(output: Path, progress: Progress, *, former_output: Path | None
     if former_output is not None and is_moved and not is_copy and _has_model_of(former_output, progress) and progress.has_begun("vae"):
         raise InvalidRequestError(f"{folder} is the run of {former_output}; name that as --output, or another --folder", field="output")
     # The output folder must be empty, apart from unfinished temporary files, or hold this run's model.
-    is_empty = not output.exists() or (output.is_dir() and all(PARTIAL_FILE_NAME.fullmatch(file.name) for file in output.iterdir()))
+    is_empty = not exists(output) or (is_dir(output) and all(PARTIAL_FILE_NAME.fullmatch(file.name) for file in output.iterdir()))
     # After a change of the output folder, a model in the new folder counts as this run's only if the VAE's training has ended.
     has_own_model = former_output is not None and _has_model_of(output, progress) and (not is_moved or progress.has_ended("vae"))
     if not is_empty and not has_own_model:
@@ -61,7 +62,7 @@ def check_output(output: Path, progress: Progress, *, former_output: Path | None
 
 def _has_model_of(output: Path, progress: Progress) -> bool:
     """Return whether `output` holds this run's model: a model whose VAE this run has written, or that has no VAE yet."""
-    if not (output / MODEL_FILE).is_file():
+    if not is_file(output / MODEL_FILE):
         return False
     installed_vae = output / "vae.safetensors"
     part_folders = (
@@ -71,7 +72,7 @@ def _has_model_of(output: Path, progress: Progress) -> bool:
         for folder in progress.folder.glob(pattern)
     )
     trained_vaes = (file for folder in part_folders for file in folder.glob(f"**/{WEIGHTS}/vae.safetensors"))
-    return not installed_vae.is_file() or any(filecmp.cmp(installed_vae, file) for file in trained_vaes)
+    return not is_file(installed_vae) or any(filecmp.cmp(installed_vae, file) for file in trained_vaes)
 
 
 def check_estimators(recipe: ModelRecipe, parts: Collection[str]) -> None:

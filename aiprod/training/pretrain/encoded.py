@@ -34,6 +34,7 @@ from aiprod_components.families.base import FLOW_STAGE, Family
 from aiprod_components.families.fingerprint import files_below
 from aiprod_components.families.model_file import FAMILY
 from aiprod_components.files.digests import digest_of_file
+from aiprod_components.files.presence import is_dir
 from aiprod_components.hub.repositories import fetch_folder
 from aiprod_components.local import NoProgress
 from aiprod_components.media.controls import CONTROLS
@@ -167,7 +168,7 @@ class LatentStore:
 
 def _key_of(estimator: str) -> str:
     """Name an estimator's results by its name, and by the weights of one that is a folder."""
-    files = files_below("", Path(estimator) if Path(estimator).is_dir() else None, ".safetensors", ".bin", ".json")
+    files = files_below("", Path(estimator) if is_dir(Path(estimator)) else None, ".safetensors", ".bin", ".json")
     return hashlib.sha256(os.fsencode("".join([estimator, *(digest_of_file(file) for _, file in sorted(files))]))).hexdigest()[:16]
 
 

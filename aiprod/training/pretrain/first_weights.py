@@ -12,6 +12,7 @@ from aiprod.training.pretrain.sizes import SIZES
 from aiprod.training.pretrain.text import NAME as TEXT_ENCODER
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.model_file import TOKENIZER_FILES, ModelFile
+from aiprod_components.files.presence import list_matches
 from aiprod_components.models.configs import BackboneConfig, VideoVAEConfig, read_config
 
 
@@ -64,7 +65,7 @@ def copy_model(folder: Path, weights: Path, *, with_audio: bool, parts: Collecti
     copied = (part for name, part in PARTS.items() if name not in outdated and (with_audio or not part.is_audio))
     networks = (TEXT_ENCODER, *(part.network for part in copied))
     patterns = (*TOKENIZER_FILES, *(f"{network}.{ending}" for network in networks for ending in ("safetensors", "json")))
-    for file in {file for pattern in patterns for file in folder.glob(pattern)}:
+    for file in {file for pattern in patterns for file in list_matches(folder, pattern)}:
         target = weights / file.relative_to(folder)
         target.parent.mkdir(parents=True, exist_ok=True)
         shutil.copyfile(file, target)

@@ -17,6 +17,7 @@ from aiprod.training.pretrain.progress import INSTALLED_FILE, SAMPLES, SET_ASIDE
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.model_file import MAGNITUDES_FILE, MODEL_FILE
 from aiprod_components.files.digests import digest_of_file
+from aiprod_components.files.presence import exists, is_file, walk_files
 from aiprod_components.files.user_files import PARTIAL_FILE_NAME, remove_partials, replacing, sync, write_file, write_new
 
 # Glob patterns of the folders in which parts have saved weights, relative to the run's folder (see `progress.py`).
@@ -26,7 +27,7 @@ ROUND_FOLDER_GLOBS = ("*", "*/round-*", f"{SET_ASIDE}/*/*", f"{SET_ASIDE}/*/*/ro
 
 def files_in(folders: Iterable[Path]) -> dict[Path, Path]:
     """Return the files below these folders, by their path relative to the folder. If a path occurs twice, the later folder wins."""
-    return {file.relative_to(folder): file for folder in folders for file in sorted(folder.rglob("*")) if file.is_file()}
+    return {file.relative_to(folder): file for folder in folders for file in sorted(walk_files(folder))}
 
 
 def link_all(folders: Iterable[Path], model: Path) -> None:
@@ -39,7 +40,7 @@ def link_all(folders: Iterable[Path], model: Path) -> None:
         if is_outdated or PARTIAL_FILE_NAME.fullmatch(path.name):
             file.unlink()
     for path, file in files.items():
-        if not (target := model / path).exists():
+        if not exists(target := model / path):
             target.parent.mkdir(parents=True, exist_ok=True)
             try:
                 target.hardlink_to(file)
@@ -59,16 +60,16 @@ class ModelFolder:
         self._output = output
         self._progress = progress
         self._record_file = progress.folder / INSTALLED_FILE
-        self._digests: dict[str, str] = json.loads(self._record_file.read_bytes()) if self._record_file.is_file() else {}
+        self._digests: dict[str, str] = json.loads(self._record_file.read_bytes()) if is_file(self._record_file) else {}
 
     def adopt(self) -> None:
         """Create the record of digests if it is missing. Older releases kept none, so the run's current weights count as installed."""
-        if not self._record_file.is_file():
+        if not is_file(self._record_file):
             self._record_digests({name.as_posix(): digest_of_file(file) for name, file in files_in([self._progress.model]).items()})
 
     def is_foreign(self, name: str) -> bool:
         """Return whether the output has a file of this name that the run did not write, or that was edited since."""
-        if not (file := self._output / name).exists():
+        if not exists(file := self._output / name):
             return False
         round_files = (
             own for pattern in ROUND_FOLDER_GLOBS for own in self._progress.folder.glob(f"{pattern}/{WEIGHTS}/{glob.escape(name)}")

@@ -38,6 +38,7 @@ from aiprod.training.pretrain.sizes import Crop
 from aiprod.training.pretrain.sources import PairSource, SpanPool, SpanSource, Stores
 from aiprod.training.pretrain.text import CachedPromptEncoder, HiddenStateCache
 from aiprod_components.errors import InvalidRequestError
+from aiprod_components.files.presence import is_file
 from aiprod_components.models.aiprod_v2.video_vae import VideoVAE, VideoVAEConfig
 from aiprod_components.models.checkpoint import load_model
 
@@ -113,7 +114,7 @@ class PartObjectives:
             **dict.fromkeys(OPTIONAL_CONTROLS, self._control),
             **dict.fromkeys(CAMERAS, self._camera),
         }
-        goes_on = (workspace.weights / f"{PARTS[next_round.part].network}.safetensors").is_file()
+        goes_on = is_file(workspace.weights / f"{PARTS[next_round.part].network}.safetensors")
         objective = makers[next_round.part](next_round.part, recipe_of_round(self.recipe, next_round, goes_on=goes_on), workspace)
         if isinstance(objective, Objective):
             objective.prefetch_threads = min(torch.get_num_threads(), MAX_PREFETCHED_BATCHES)

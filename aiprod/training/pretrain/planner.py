@@ -42,6 +42,7 @@ from aiprod.training.pretrain.recipe import ESTIMATORS, MIN_SIDE, ModelRecipe, P
 from aiprod.training.pretrain.text import NAME as TEXT_ENCODER
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.config_files import read_yaml
+from aiprod_components.files.presence import is_file
 from aiprod_components.files.user_files import write_file
 from aiprod_components.files.written_values import meant_or_all, read_model
 from aiprod_components.hub.catalogue import or_default
@@ -125,7 +126,7 @@ def plan_model(
     check_device(recipe.device, gpu_is_elsewhere=True)
     original = None if noted is None else _original_of(folder, noted)
     check_output(Path(recipe.output), progress, former_output=None if noted is None else Path(noted.output), is_copy=original is not None)
-    if original is not None and "output" not in user_settings and Path(recipe.output, MODEL_CARD_FILE).is_file():
+    if original is not None and "output" not in user_settings and is_file(Path(recipe.output, MODEL_CARD_FILE)):
         raise InvalidRequestError(
             f"{folder} is a copy of {original}, and would change that run's model {recipe.output}; add --output with a new folder, "
             "a copy of the model, or that very one",
@@ -276,7 +277,7 @@ def _noted_in(folder: Path) -> ModelRecipe | None:
 
 def _original_of(folder: Path, noted: ModelRecipe) -> Path | None:
     """Return the run that a folder is a copy of, while that is still there and writes the same model."""
-    if not (folder / PATH_FILE).is_file():
+    if not is_file(folder / PATH_FILE):
         return None
     place = Path(os.fsdecode((folder / PATH_FILE).read_bytes()))
     with suppress(OSError, InvalidRequestError):  # it is gone, or another user's

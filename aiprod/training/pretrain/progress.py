@@ -20,6 +20,7 @@ from aiprod.training.engine.checkpoints import list_checkpoints, remove_checkpoi
 from aiprod.training.engine.starts import RECIPE_FILE
 from aiprod.training.pretrain.parts import PARTS
 from aiprod.training.pretrain.recipe import ModelRecipe
+from aiprod_components.files.presence import exists, is_file
 from aiprod_components.files.user_files import sync, write_file
 from aiprod_components.files.written_values import Strict
 
@@ -85,7 +86,7 @@ class Progress:
 
     def has_ended(self, part: str) -> bool:
         """Return whether a part has ended at least once."""
-        return (self.folder / part / RESULT).is_file()
+        return is_file(self.folder / part / RESULT)
 
     def result_of(self, part: str) -> Result:
         """Return the result of a part's last round that has ended."""
@@ -132,11 +133,11 @@ class Progress:
     def is_beginning_anew(self, named: Sequence[str]) -> bool:
         """Return whether these parts were the last to begin anew, and have not all ended since: the command is repeated after a crash."""
         file = self.folder / ANEW_FILE
-        return file.is_file() and set(file.read_text().split()) == set(named) and not all(map(self.has_ended, named))
+        return is_file(file) and set(file.read_text().split()) == set(named) and not all(map(self.has_ended, named))
 
     def set_aside(self, parts: Sequence[str], *, named: Sequence[str]) -> Path:
         """Move these parts out of the way, so that the `named` ones begin anew. Return where they are."""
-        place = next(place for number in count(1) if not (place := self.folder / SET_ASIDE / str(number)).exists())
+        place = next(place for number in count(1) if not exists(place := self.folder / SET_ASIDE / str(number)))
         place.mkdir(parents=True)
         shutil.copyfile(self.folder / RECIPE_FILE, place / RECIPE_FILE)
         for part in reversed(parts):  # after a crash in between, no part is left without what it was built on
@@ -150,7 +151,7 @@ class Progress:
 
     def _ended(self, part: str) -> list[Path]:
         folders = (self._folder_of(part, number) for number in count(1))
-        return list(takewhile(lambda folder: (folder / RESULT).is_file(), folders))
+        return list(takewhile(lambda folder: is_file(folder / RESULT), folders))
 
 
 def _read_result(folder: Path) -> Result:

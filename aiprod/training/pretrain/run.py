@@ -53,6 +53,7 @@ from aiprod_components.devices.out_of_memory import is_out_of_memory
 from aiprod_components.errors import NumericalError
 from aiprod_components.families.magnitudes import format_tables
 from aiprod_components.families.model_file import FAMILY, MAGNITUDES_FILE, MODEL_FILE
+from aiprod_components.files.presence import exists, is_file
 from aiprod_components.files.user_files import is_foreign, write_editable, write_file
 from aiprod_components.pipelines import parse_request
 
@@ -156,7 +157,7 @@ def _write_model_card(run: ModelRun, quality: Quality, watcher: Watcher) -> None
 
 
 def _is_finished(output: Path) -> bool:
-    return (output / MODEL_CARD_FILE).is_file()
+    return is_file(output / MODEL_CARD_FILE)
 
 
 def _first_vae(run: ModelRun) -> Path:
@@ -181,7 +182,7 @@ def _gather_weights(run: ModelRun) -> None:
     link_all(run.progress.latest_weights(), run.progress.model)
     run.recipe.sized.model.write(run.progress.model)
     if not _is_finished(run.output):
-        if not (run.output / MODEL_FILE).exists():  # first, since a later start knows the folder as its own by it
+        if not exists(run.output / MODEL_FILE):  # first, since a later start knows the folder as its own by it
             run.output.mkdir(parents=True, exist_ok=True)
             write_file(run.output / MODEL_FILE, (run.progress.model / MODEL_FILE).read_bytes())
         ModelFolder(run.output, run.progress).install()

@@ -17,6 +17,7 @@ from aiprod_components.families.magnitudes import Magnitudes, shipped_tables
 from aiprod_components.families.model_file import FAMILY
 from aiprod_components.families.options import AUTO
 from aiprod_components.families.outlined import OutlinedLoras
+from aiprod_components.files.presence import is_dir, is_file
 from aiprod_components.hub.repositories import fetch_folder
 from aiprod_components.lora.description import Shapes, changeable_layers
 from aiprod_components.lora.trained import key_of_weights
@@ -80,7 +81,7 @@ class AiprodFamily(Family):
         has different latents.
         """
         denoiser = self.weights and self.weights / "denoiser.safetensors"
-        if self.is_miniature or denoiser is None or not denoiser.is_file():
+        if self.is_miniature or denoiser is None or not is_file(denoiser):
             return super().lora_keys
         return (key_of_weights(sample_of_file(denoiser)),)
 
@@ -155,7 +156,7 @@ class AiprodFamily(Family):
         if self.text_window is None:
             return None
         tokenizer = Path(self._tokenizer())
-        return tokenizer if tokenizer.is_dir() else None
+        return tokenizer if is_dir(tokenizer) else None
 
     def _tokenizer(self) -> str:
         folder = self.folder_of("text_encoder")

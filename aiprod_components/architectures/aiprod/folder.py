@@ -11,6 +11,7 @@ from aiprod_components.errors import CheckpointError, InvalidRequestError
 from aiprod_components.families.base import Limits, SamplingDefaults
 from aiprod_components.families.magnitudes import read_tables
 from aiprod_components.families.model_file import LORA_FILES, MAGNITUDES_FILE, MODEL_FILE, TOKENIZER_FILES, ModelFile, damaged
+from aiprod_components.files.presence import is_file
 from aiprod_components.hub.repositories import fetch_model, find_name
 from aiprod_components.models.configs import BackboneConfig, VideoVAEConfig, read_config
 from aiprod_components.models.tiny_decoder_file import OWN_FILE
@@ -40,7 +41,7 @@ def fetch_weights(weights: str) -> Path:
 def with_folder(family: AiprodFamily, folder: Path) -> AiprodFamily:
     """Return the family updated from the files in a model folder. Raises CheckpointError for a damaged `model.json`."""
     family = _with_sizes(replace(family, weights=folder), folder)  # reads the numbers of channels and blocks
-    if (folder / OWN_FILE).is_file():  # the model has its own tiny decoder, a small and fast stand-in for the VAE's
+    if is_file(folder / OWN_FILE):  # the model has its own tiny decoder, a small and fast stand-in for the VAE's
         family = replace(family, tiny_decoder=folder / OWN_FILE)
     if (model := ModelFile.read(folder)) is None:
         return family
@@ -59,7 +60,7 @@ def with_folder(family: AiprodFamily, folder: Path) -> AiprodFamily:
         video=video,
         limits=_widened(family.limits, model, draft=draft),
         sampling=_sampling_of(model),
-        trained_magnitudes=read_tables(folder / MAGNITUDES_FILE) if (folder / MAGNITUDES_FILE).is_file() else (),
+        trained_magnitudes=read_tables(folder / MAGNITUDES_FILE) if is_file(folder / MAGNITUDES_FILE) else (),
         chaining=replace(family.chaining, window=video.num_frames, has_equal_chunks=True),
     )
 

@@ -15,6 +15,7 @@ from aiprod_components.families.base import RANDOM_WEIGHTS, Chaining, Family, Li
 from aiprod_components.families.components import Component
 from aiprod_components.families.model_file import FAMILY, MODEL_FILE
 from aiprod_components.families.options import AUTO
+from aiprod_components.files.presence import exists, is_file
 from aiprod_components.hub.repositories import fetch_folder
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.models.aiprod_v2.specified import AUDIO_STREAM, AUDIO_VAE, BACKBONE, TEXT_ENCODER, UPSAMPLER, VAE, VOCODER
@@ -82,7 +83,7 @@ def _check_optional(family: Family) -> None:
         return
     for network in (*AUDIO_NETWORKS, "reward"):
         config = family.weights / f"{network}.json"
-        if config.is_file() and not family.has(network):
+        if is_file(config) and not family.has(network):
             raise CheckpointError(f"{config} has no {network}.safetensors beside it; fetch that file, or delete the config to do without")
 
 
@@ -95,11 +96,11 @@ def _is_miniature(name: str, weights: str | None) -> bool:
     if weights is None or weights == RANDOM_WEIGHTS:
         return name == MINIATURE
     folder = fetch_weights(weights)
-    if (folder / MODEL_FILE).exists():
+    if exists(folder / MODEL_FILE):
         return False
     if name in ARCHITECTURE.names:
         return name == MINIATURE
-    if (folder / "recipe.yaml").exists() and not (folder / "vae.json").exists():
+    if exists(folder / "recipe.yaml") and not exists(folder / "vae.json"):
         way_out = "serve its base model, with this folder as weights in the denoiser's user_config"
         raise CheckpointError(f"{weights} is a training run that has only a denoiser; {way_out}")
     return _denoiser_config(folder) == _denoiser_config(SHIPPED_WEIGHTS)

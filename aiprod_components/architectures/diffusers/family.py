@@ -50,6 +50,7 @@ from aiprod_components.families.components import NetworkDescription
 from aiprod_components.families.division import GUIDANCE_PARALLEL, ParallelConfig
 from aiprod_components.families.magnitudes import Magnitudes, shipped_tables
 from aiprod_components.families.options import AUTO
+from aiprod_components.files.presence import is_dir, is_file
 from aiprod_components.hub.repositories import is_named
 from aiprod_components.lora.description import LoraFile
 from aiprod_components.lora.headers import Layout, Shapes
@@ -377,7 +378,7 @@ def make(name: str, weights: str, options: DiffusersOptions) -> Family:
 def _read_index(folder: Path) -> Config:
     if folder.suffix == GGUF or folder.is_file():
         raise CheckpointError(f"{folder} is a single file; name the whole model as weights, and this file as its transformer")
-    if not (folder / INDEX).is_file():
+    if not is_file(folder / INDEX):
         what = "has no" if folder.is_dir() else "does not exist, and so has no"
         raise CheckpointError(f"{folder} {what} {INDEX}; name a folder in the layout of diffusers, as `hf download` fetches it")
     return read_json(folder / INDEX)
@@ -422,7 +423,7 @@ def _check_parts(family: DiffusersFamily) -> None:
         raise CheckpointError(f"{folder / INDEX} has a {min(unknown)[:80]} as transformer, which is not served; fetch the official folder")
     for name in family.parts:
         try:
-            if not (folder / name).is_dir():
+            if not is_dir(folder / name):
                 raise CheckpointError(f"{folder} has no folder {name}, which {INDEX} names; fetch it as well")
             refuse_code(config := config_of(folder / name))
             if config.name == NETWORK_CONFIG_FILE and not family.is_deferred(name):

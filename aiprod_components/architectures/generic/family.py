@@ -20,6 +20,7 @@ from aiprod_components.calls import TYPICAL_SAMPLER_STEPS, Guidance
 from aiprod_components.errors import CheckpointError, checkpoint_errors
 from aiprod_components.families.base import Family, Limits, SamplingDefaults
 from aiprod_components.families.signature import Signature
+from aiprod_components.files.presence import is_dir, list_matches
 from aiprod_components.lora.headers import Layout, Shapes
 from aiprod_components.models.text.token_counts import has_readable_tokenizer
 from aiprod_components.plugins import Plugins
@@ -201,9 +202,9 @@ def _read_index(folder: Path, plugins: Plugins) -> Index:
     pipeline = find("its pipeline", ["diffusers", index.get("_class_name")])
     parts = {name: find(name, entry) for name, entry in parts_in(index).items()}
     for name in parts:
-        if not IDENTIFIER.fullmatch(name) or not (folder / name).is_dir():
+        if not IDENTIFIER.fullmatch(name) or not is_dir(folder / name):
             raise CheckpointError(f"{folder} has no folder {name[:80]}, which {INDEX} names; fetch it as well")
-        for config in sorted((folder / name).glob("*config.json")):
+        for config in sorted(list_matches(folder / name, "*config.json")):
             refuse_code(config)
     settings = {name: value for name, value in index.items() if not name.startswith("_") and name not in parts and value != [None, None]}
     return Index(pipeline, parts, settings)

@@ -35,6 +35,7 @@ from aiprod_components.families.content import NetworkContent
 from aiprod_components.families.fingerprint import NamedFiles, fingerprint_of
 from aiprod_components.files.digests import digest_of_file, digests_of_files
 from aiprod_components.files.file_changes import FileSnapshot
+from aiprod_components.files.presence import is_file
 from aiprod_components.hub.repositories import HubName, fetch_header, find_name, is_named
 from aiprod_components.models.configs import RAFTConfig
 
@@ -270,7 +271,7 @@ class FolderFamily(Family):
         return list(dict.fromkeys(name for stage in self.architecture.stages for name in self.networks_of(stage)))
 
     def pull(self) -> None:
-        parts = [name for name in self._networks() if (self.part(name) / "config.json").is_file()]
+        parts = [name for name in self._networks() if is_file(self.part(name) / "config.json")]
         hubs = {name: hub for name in parts if self.single_file(name) is None and (hub := self.hub_of(name))}
         for hub in dict.fromkeys(hubs.values()):
             self._fetch(hub, *(name for name in hubs if hubs[name] == hub))
@@ -314,10 +315,10 @@ def _read_header(file: str, part: str) -> Header:
 def check_single_files(family: FolderFamily) -> None:
     """Raise CheckpointError for a single file that is not there, or cannot be its part's. Its tensors are checked when it is loaded."""
     for part, file in family.options.files.items():
-        if not (family.part(part) / "config.json").is_file():
+        if not is_file(family.part(part) / "config.json"):
             raise CheckpointError(f"{family.name} has no {part}, which {file} could replace; leave it out")
         named = find_name(file)
-        if not (Path(file).is_file() if named is None else "" in named.sizes):
+        if not (is_file(Path(file)) if named is None else "" in named.sizes):
             raise CheckpointError(f"{part} {file} is no file; name a .safetensors or {GGUF} file, here or as ORG/NAME/FILE")
         if family.is_gguf(part) and not part.startswith("transformer"):
             raise CheckpointError(

@@ -12,6 +12,7 @@ from typing import Any
 
 from aiprod_components.errors import CheckpointError, repair_hint
 from aiprod_components.families.fingerprint import NamedFiles, files_below, files_in
+from aiprod_components.files.presence import is_dir, is_file, list_matches
 from aiprod_components.files.unfinished_downloads import check_download
 from aiprod_components.hub.cache import are_of_two_versions
 from aiprod_components.models.tensor_file import TensorFile
@@ -114,14 +115,14 @@ def read_shapes(file: Path) -> dict[str, tuple[int, ...]]:
 
 def stem_of(part: Path) -> str:
     """Return how the names of a part's weight files begin. A model of transformers that stands alone has its tokenizer beside them."""
-    is_of_transformers = part.name.startswith(TRANSFORMERS_PARTS) or (part / "tokenizer_config.json").is_file()
+    is_of_transformers = part.name.startswith(TRANSFORMERS_PARTS) or is_file(part / "tokenizer_config.json")
     return TRANSFORMERS_STEM if is_of_transformers else DIFFUSERS_STEM
 
 
 def weight_variant(part: Path) -> str | None:
     """Return what the weights' names have before or after `.safetensors`, such as bf16, where there are none without it."""
     stem = stem_of(part)
-    if (part / f"{stem}.safetensors").is_file() or _is_whole(part / f"{stem}.safetensors.index.json"):
+    if is_file(part / f"{stem}.safetensors") or _is_whole(part / f"{stem}.safetensors.index.json"):
         return None
     named = re.compile(rf"{stem}(\.safetensors(\.index)?)?\.(?!index\.|safetensors\.)(?P<variant>\w+)\.(safetensors|json|index\.json)")
     found = {match["variant"] for path in part.glob(f"{stem}.*") if (match := named.fullmatch(path.name))}
@@ -130,7 +131,7 @@ def weight_variant(part: Path) -> str | None:
 
 def _is_whole(index: Path) -> bool:
     """Return whether an index and all its files are there. A download that broke off may have left some beside another variant."""
-    return index.is_file() and all(index.with_name(name).is_file() for name in set(read_index(index).values()))
+    return is_file(index) and all(is_file(index.with_name(name)) for name in set(read_index(index).values()))
 
 
 def weight_files(part: Path) -> list[Path]:
@@ -138,9 +139,9 @@ def weight_files(part: Path) -> list[Path]:
     whole = _single_file(part)
     index = _index(part)
     # Where both exist, transformers reads the single file, and diffusers follows the index.
-    if whole.is_file() and (stem_of(part) == TRANSFORMERS_STEM or not index.is_file()):
+    if is_file(whole) and (stem_of(part) == TRANSFORMERS_STEM or not is_file(index)):
         return [whole]
-    if index.is_file():
+    if is_file(index):
         return [part / name for name in sorted(set(read_index(index).values()))]
     if other := min(part.glob("*.safetensors"), default=None):
         raise CheckpointError(f"{part} has {other.name}, but neither {whole.name} nor its index of parts, {index.name}; fetch that as well")
@@ -158,7 +159,7 @@ def check_weights(part: Path) -> set[str]:
         return set(read_shapes(files[0]))
     weight_map = read_index(index)
     for file in files:
-        if not file.is_file():
+        if not is_file(file):
             raise CheckpointError(f"{file} is missing, which {index.name} names; fetch it")
     if are_of_two_versions(files):
         raise CheckpointError(f"{part} has shards of two versions, since an update broke off; run `hf download` again to finish it")
@@ -192,7 +193,7 @@ def files_to_hash(folder: Path | None, *, replaced: Mapping[str, Path], loaded: 
     """
     files = {name: file for name, file in files_below("weights", folder, *HASHED_ENDINGS) if not name.startswith("weights/loras/")}
     for part, other in replaced.items():
-        if not (other / part).is_dir():  # a network of our own, in one file
+        if not is_dir(other / part):  # a network of our own, in one file
             files |= files_in("weights", other, f"{part}.safetensors", f"{part}.json")
             continue
         files = {name: file for name, file in files.items() if not name.startswith(f"weights/{part}/")}
@@ -211,9 +212,9 @@ def _loaded_files(folder: Path, network: str) -> list[Path]:
 def check_tokenizer(folder: Path) -> None:
     """Raise CheckpointError when a file of the tokenizer is missing or damaged."""
     read_json(folder / "tokenizer_config.json")
-    if (folder / "tokenizer.json").is_file():
+    if is_file(folder / "tokenizer.json"):
         read_json(folder / "tokenizer.json")
-    elif not (folder / "tokenizer.model").is_file():
+    elif not is_file(folder / "tokenizer.model"):
         raise CheckpointError(f"{folder} has neither tokenizer.json nor tokenizer.model; fetch the folder tokenizer of this checkpoint")
 
 
@@ -230,7 +231,7 @@ def _single_file(part: Path) -> Path:
 
 def _index(part: Path) -> Path:
     files = [part / name for name in weight_names(stem_of(part), weight_variant(part))[1:]]
-    return next((file for file in files if file.is_file()), files[0])
+    return next((file for file in files if is_file(file)), files[0])
 
 
 def read_index(index: Path) -> dict[str, str]:
@@ -262,7 +263,9 @@ def _check_config(part: Path) -> None:
         raise CheckpointError(f"{part} holds quantized weights (quantization_config in config.json); fetch the bfloat16 weights")
     if config.get("transformers_weights") is not None:
         raise CheckpointError(f"{part / 'config.json'} names other weights (transformers_weights)", hint="take that out")
-    if stem_of(part) == TRANSFORMERS_STEM and (other := min((path for name in OVERRIDING_FILES for path in part.glob(name)), default=None)):
+    if stem_of(part) == TRANSFORMERS_STEM and (
+        other := min((path for name in OVERRIDING_FILES for path in list_matches(part, name)), default=None)
+    ):
         raise CheckpointError(f"{other} would be loaded over the weights beside it; take it out of the folder")
 
 
@@ -283,7 +286,7 @@ def licence_of(folder: Path) -> str:
 
 def _read_licence(folder: Path) -> str:
     for name in LICENCE_FILES:
-        if (folder / name).is_file():
+        if is_file(folder / name):
             lines = (_printable(line).strip(" #") for line in (folder / name).read_text(errors="replace").splitlines())
             return next((line for line in lines if line), name)
     card = _front_matter(folder / "README.md")
@@ -298,7 +301,7 @@ def _printable(text: str) -> str:
 
 def _front_matter(card: Path) -> dict[str, str]:
     """Read the plain fields between the two lines `---` at the start of a model card."""
-    lines = card.read_text(errors="replace").splitlines() if card.is_file() else []
+    lines = card.read_text(errors="replace").splitlines() if is_file(card) else []
     if not lines or lines[0].strip() != "---":
         return {}
     fields: dict[str, str] = {}

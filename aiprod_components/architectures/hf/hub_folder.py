@@ -14,6 +14,7 @@ from pathlib import Path
 from aiprod_components.architectures.hf.folder import LICENCE_FILES, check_weights, read_index, read_json, stem_of, weight_names
 from aiprod_components.architectures.hf.unserved import MODULAR_INDEX, is_modular_index, modular_class_name
 from aiprod_components.errors import CheckpointError
+from aiprod_components.files.presence import is_file, list_matches
 from aiprod_components.hub.repositories import COMMIT, HubName, find_name, repository_of
 
 INDEX = "model_index.json"
@@ -31,9 +32,8 @@ def fetch_index(weights: str) -> Path | None:
     which only tells other programs the model's name. For those models, the modular index is returned.
     """
     standard = fetch_top_level_file(weights, INDEX)
-    is_file = standard is not None and os.path.isfile(standard)  # noqa: PTH113 - Path.is_file raises for a link that cannot be followed
     # A standard index that is not a regular file, such as a broken link, is returned too. Reading it then reports the error.
-    if standard is not None and (not is_file or _lists_parts(standard)):
+    if standard is not None and (not standard.is_file() or _lists_parts(standard)):
         return standard
     return fetch_top_level_file(weights, MODULAR_INDEX) or standard
 
@@ -94,8 +94,8 @@ def open_folder(weights: str, *, takes_modular: bool = False) -> tuple[Path, Hub
 def check_not_original(folder: Path) -> None:
     """Raise CheckpointError if a folder without an index has weights as their authors publish them: beside each other, not in parts."""
     with suppress(OSError):  # the folder's reader says why it cannot be read
-        has_weights = any(any(folder.glob(f"*{ending}")) for ending in (".safetensors", ".pth", ".pt", ".ckpt"))
-        if has_weights and not any(folder.glob("transformer*/config.json")):
+        has_weights = any(list_matches(folder, f"*{ending}") for ending in (".safetensors", ".pth", ".pt", ".ckpt"))
+        if has_weights and not list_matches(folder, "transformer*/config.json"):
             raise _other_layout_error(str(folder), title=repository_of(folder) or title_of(folder))
 
 
@@ -114,7 +114,7 @@ def open_part(weights: str, part: str) -> tuple[Path, HubName | None]:
     """Return a folder that has one part of a model, with its name if it comes from the hub. Raises CheckpointError."""
     config = f"{part}/config.json"
     name = find_name(weights)
-    if not ((Path(weights) / config).is_file() if name is None else config in name.sizes):
+    if not (is_file(Path(weights) / config) if name is None else config in name.sizes):
         raise CheckpointError(f"{weights} has no {config}; name the folder that holds {part}, here or as ORG/NAME")
     if name is None:
         check_weights(Path(weights) / part)

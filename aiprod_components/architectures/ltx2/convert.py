@@ -26,6 +26,7 @@ from aiprod_components.architectures.ltx2.options import VARIANTS
 from aiprod_components.errors import CheckpointError, InvalidRequestError
 from aiprod_components.extras import install_command
 from aiprod_components.files.file_changes import FileSnapshot
+from aiprod_components.files.presence import exists, is_dir, is_file
 from aiprod_components.files.user_files import replacing
 
 # The parts that diffusers can translate, each with its class and its key prefix in a single file.
@@ -115,12 +116,12 @@ def convert(source: Path, folder: Path, *, base: Path | None, variant: str, watc
             watch(part, done, needed)
             if part in translated:
                 _translate(source, translated[part], part=part, base=base, made=made)
-            elif (base / part).is_dir():
+            elif is_dir(base / part):
                 _copy(base / part, made / part)
             done += size
             watch(part, done, needed)
         for name in OTHER_FILES:
-            if (base / name).is_file():
+            if is_file(base / name):
                 shutil.copyfile(base / name, made / name)
         scheduler = made / "scheduler" / "scheduler_config.json"
         scheduler.write_text(json.dumps(read_json(scheduler) | SCHEDULER_CONFIGS[variant], indent=2) + "\n", encoding="utf-8")
@@ -130,7 +131,7 @@ def convert(source: Path, folder: Path, *, base: Path | None, variant: str, watc
 
 
 def _check_free(folder: Path) -> None:
-    if folder.exists() or folder.is_symlink():
+    if exists(folder) or folder.is_symlink():
         raise InvalidRequestError(f"{folder} is there already and stays as it is; name a folder that is not", field="folder")
 
 
@@ -172,7 +173,7 @@ def _check_base(base: Path | None, *, source: Path, taken: list[str]) -> Path:
     if (version := detect_version(base / "transformer").name) != "2.0":
         raise CheckpointError(f"{base} is of LTX-2 {version}, and {source} of 2.0; name a diffusers folder of LTX-2 2.0")
     for name in taken:
-        if name in OPTIONAL_PARTS and not (base / name).is_dir():
+        if name in OPTIONAL_PARTS and not is_dir(base / name):
             continue
         if not (base / name).is_dir():
             raise CheckpointError(f"{base} has no folder {name}, nor has {source}; fetch that part of the folder as well")

@@ -36,6 +36,7 @@ from aiprod_components.diffusion.schedulers import TokenShift
 from aiprod_components.errors import CheckpointError, checkpoint_errors
 from aiprod_components.families.base import Chaining, Family, Limits, SamplingDefaults
 from aiprod_components.files.digests import digest_of_file
+from aiprod_components.files.presence import is_dir, is_file
 from aiprod_components.hub.repositories import fetch_headers, find_name
 from aiprod_components.lora.description import LoraFile, Shapes, changeable_layers
 from aiprod_components.lora.layers import LayerNames, rename
@@ -117,7 +118,7 @@ class LTX2Family(FolderFamily):
     @property
     def transformer(self) -> str:
         """The folder of stage 1's transformer."""
-        return GUIDED_TRANSFORMER_FOLDER if (self.folder / GUIDED_TRANSFORMER_FOLDER).is_dir() and not self.is_distilled else "transformer"
+        return GUIDED_TRANSFORMER_FOLDER if is_dir(self.folder / GUIDED_TRANSFORMER_FOLDER) and not self.is_distilled else "transformer"
 
     @property
     def refines_by_lora(self) -> bool:
@@ -131,11 +132,11 @@ class LTX2Family(FolderFamily):
 
     @cached_property
     def text_window(self) -> tuple[str, int] | None:
-        return (str(self.folder / "tokenizer"), MAX_TOKENS) if self.folder.is_dir() else None
+        return (str(self.folder / "tokenizer"), MAX_TOKENS) if is_dir(self.folder) else None
 
     @cached_property
     def missing_weights(self) -> Mapping[str, str]:
-        if not self.folder.is_dir():  # the family plans, and computes nothing
+        if not is_dir(self.folder):  # the family plans, and computes nothing
             return {}
         missing: dict[str, str] = {}
         if not self.has("upsampler"):
@@ -167,7 +168,7 @@ class LTX2Family(FolderFamily):
 
     @property
     def loras(self) -> dict[str, LoraFile]:
-        return super().loras if self.folder.is_dir() else {}  # without weights nobody can say what fits them
+        return super().loras if is_dir(self.folder) else {}  # without weights nobody can say what fits them
 
     def changeable_shapes(self, name: str) -> Shapes:
         return self._layer_names.known  # both stages have the same transformer
@@ -196,7 +197,7 @@ class LTX2Family(FolderFamily):
 
     def has_part(self, name: str) -> bool:
         part = COMPONENT_FOLDERS.get(name, name)
-        return (self.part(part) / "config.json").is_file()
+        return is_file(self.part(part) / "config.json")
 
     def load(self, name: str, *, used_submodule: str | None = None, conversion: "Conversion | None" = None) -> "nn.Module":
         """Load the network in the folder `name` for inference. Raises CheckpointError naming the file and the way out."""

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from aiprod_components.architectures.hf.folder import GGUF, Config, check_tokenizer, check_weights, read_json, read_shapes, value_of
 from aiprod_components.errors import CheckpointError, repair_hint
+from aiprod_components.files.presence import is_dir, is_file
 from aiprod_components.hub.catalogue import DISTILLED_20, DISTILLED_23, UPSAMPLER_23
 
 GUIDED_TRANSFORMER_FOLDER = "transformer_full"  # the subfolder of the guided transformer, if `transformer` holds the distilled one
@@ -113,13 +114,13 @@ def check_folder(folder: Path, *, is_deferred: Callable[[str], bool] = lambda pa
         if folder.suffix == ".safetensors":
             read_shapes(folder)
         raise CheckpointError(f"{folder} is a single file; turn it into a diffusers folder with: aiprod convert {folder} FOLDER")
-    if not (folder / "model_index.json").is_file():
+    if not is_file(folder / "model_index.json"):
         raise CheckpointError(f"{folder} has no model_index.json, so it is no diffusers folder; name the folder that holds it")
     index = read_json(folder / "model_index.json")
     if not str(kind := index.get("_class_name")).startswith("LTX2"):
         raise CheckpointError(f"{folder / 'model_index.json'} is of a {kind}, not of LTX-2; name a folder of LTX-2 2.0, 2.3 or 2.5")
     errors: list[str] = []
-    there = [part for part in (*PARTS, GUIDED_TRANSFORMER_FOLDER, TEMPORAL_UPSAMPLER_FOLDER) if (folder / part).is_dir()]
+    there = [part for part in (*PARTS, GUIDED_TRANSFORMER_FOLDER, TEMPORAL_UPSAMPLER_FOLDER) if is_dir(folder / part)]
     if missing := [part for part in PARTS if part not in (*there, *OPTIONAL_PARTS)]:
         what = f"folder {missing[0]}; fetch that part" if len(missing) == 1 else f"folders {', '.join(missing)}; fetch those parts"
         errors.append(f"{folder} has no {what} of the checkpoint as well")
@@ -183,7 +184,7 @@ def detect_variant(folder: Path) -> str:
 
 def choose_transformer(folder: Path, variant: str) -> Path:
     """Return the folder of stage 1's transformer. Raises CheckpointError when the checkpoint lacks that of this variant."""
-    if variant == "distilled" or (folder / GUIDED_TRANSFORMER_FOLDER).is_dir():
+    if variant == "distilled" or is_dir(folder / GUIDED_TRANSFORMER_FOLDER):
         return folder / ("transformer" if variant == "distilled" else GUIDED_TRANSFORMER_FOLDER)
     if detect_variant(folder) == "distilled":
         raise CheckpointError(

@@ -21,6 +21,7 @@ from transformers import ProcessorMixin, Qwen2VLImageProcessorPil
 
 from aiprod_components.architectures.hf.folder import read_json
 from aiprod_components.devices.detection import CPU
+from aiprod_components.files.presence import is_file
 
 # The placeholder tokens that stand for an image or a video in a prompt.
 IMAGE_TOKEN = "<|image_pad|>"
@@ -121,9 +122,9 @@ def _video_config(folder: Path) -> Mapping[str, Any]:
     """Read the first of the three places where transformers looks for it."""
     whole = folder / "processor_config.json"
     own = folder / "video_preprocessor_config.json"
-    if whole.is_file() and (nested := read_json(whole).get("video_processor")):
+    if is_file(whole) and (nested := read_json(whole).get("video_processor")):
         return nested
-    return read_json(own if own.is_file() else folder / "preprocessor_config.json")
+    return read_json(own if is_file(own) else folder / "preprocessor_config.json")
 
 
 def _resize(frames: UInt8[Tensor, "t 3 H W"], *, height: int, width: int) -> Tensor:

@@ -6,6 +6,7 @@ from tempfile import TemporaryDirectory
 from torch import Tensor
 
 from aiprod_components.errors import CheckpointError, InvalidRequestError
+from aiprod_components.files.presence import exists
 from aiprod_components.files.user_files import write_file
 from aiprod_components.models.checkpoint import read_state_dict, save_model
 from aiprod_components.models.flow.raft import RAFT
@@ -19,7 +20,7 @@ def convert_raft(source: Path, folder: Path) -> str:
     CheckpointError if `source` does not hold torchvision's RAFT.
     """
     for target in (folder / "raft.safetensors", folder / "raft.json"):
-        if target.exists():
+        if exists(target):
             raise InvalidRequestError(f"{target} is there already and stays as it is; name another folder, or remove it", field="folder")
     if not folder.absolute().parent.is_dir():
         raise InvalidRequestError(f"folder {folder.parent} does not exist; make it first", field="folder")

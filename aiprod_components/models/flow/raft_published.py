@@ -9,6 +9,7 @@ from pathlib import Path
 from uuid import uuid4
 
 from aiprod_components.errors import CheckpointError, ConfigError, shown
+from aiprod_components.files.presence import is_file
 from aiprod_components.models.configs import RAFT_LARGE, RAFT_SMALL, RAFTConfig
 
 ADDRESS = "https://download.pytorch.org/models"
@@ -46,7 +47,7 @@ class PublishedRAFT:
 
         file = Path(get_dir()) / "checkpoints" / f"{self.name}-{DIGESTS[self.name]}.pth"
         try:
-            if not file.is_file():
+            if not is_file(file):
                 self._download(file)
             elif not self._is_whole(file.read_bytes()):
                 raise CheckpointError(f"{file} is damaged: its SHA-256 is not that in its name; delete it, and it is downloaded again")

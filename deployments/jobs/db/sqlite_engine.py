@@ -14,6 +14,7 @@ from typing import IO, Any
 from sqlalchemy import URL, Connection, Engine, create_engine, event
 
 from aiprod_components.errors import ConfigError
+from aiprod_components.files.presence import is_file
 from aiprod_components.files.private_files import make_private, make_private_folder
 from deployments.disks import measure_space
 from deployments.jobs.db.database_errors import SQLITE_LOCKS, sqlite_code
@@ -45,7 +46,7 @@ def make_sqlite_engine(url: URL, to_json: Callable[[Any], str]) -> Engine:
         # `os.open` creates a missing file, and raises the system's error for a file that we cannot read and write.
         # A usable file must not be opened here: SQLite may have it open already, and closing any descriptor releases all
         # of this process's locks on the file. Another process could then delete the write-ahead log.
-        if not (file.is_file() and os.access(file, os.R_OK | os.W_OK)):
+        if not (is_file(file) and os.access(file, os.R_OK | os.W_OK)):
             os.close(os.open(file, os.O_CREAT | os.O_RDWR, mode=0o600))  # it contains prompts, which other users must not read
     except OSError as error:
         raise ConfigError(f"the job database {file} cannot be written: {error.strerror}") from error

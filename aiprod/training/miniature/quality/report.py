@@ -40,6 +40,7 @@ from aiprod.training.miniature.quality.pipelines import flow_errors, measure_can
 from aiprod.training.miniature.quality.sampling import guider_table, language_table, sampler_table, schedule_table
 from aiprod.training.miniature.world.scenes import SceneMix
 from aiprod_components.architectures import make_family
+from aiprod_components.files.presence import is_file
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 
 # docs/quality.json records a hash of the weights, to detect outdated metrics. The hash leaves out these networks, which
@@ -119,7 +120,7 @@ def write_report(names: Iterable[str], *, count: int, folder: Path) -> None:
     record = folder / "quality.json"
     weights = digest_of_weights()
     images.mkdir(parents=True, exist_ok=True)
-    figures: Metrics = json.loads(record.read_text()) if record.is_file() else {}
+    figures: Metrics = json.loads(record.read_text()) if is_file(record) else {}
     if figures.get("weights") != weights:
         figures = {"weights": weights}
     figures["date"] = datetime.now(UTC).date().isoformat()
