@@ -16,9 +16,9 @@ from torch.overrides import TorchFunctionMode
 
 from aiprod_components.errors import CheckpointError, repair_hint
 from aiprod_components.files.presence import is_file
-from aiprod_components.files.unfinished_downloads import check_torch_file
 from aiprod_components.models.configs import read_config
 from aiprod_components.models.tensor_file import TensorFile
+from aiprod_components.models.torch_file import read_torch_file
 
 Layers = Callable[[Any], Iterable[nn.Module]]  # a function that returns some of a network's layers
 
@@ -40,9 +40,8 @@ def save_model(model: nn.Module, path: Path, *, dtype: torch.dtype = torch.float
 
 def read_state_dict(source: Path) -> dict[str, Tensor]:
     """Read the tensors that `torch.save` wrote, without running any code from the file. Raises CheckpointError."""
-    check_torch_file(source)
     try:
-        weights: Any = torch.load(source, map_location="cpu", weights_only=True)
+        weights: Any = read_torch_file(source)
     except (RuntimeError, EOFError, OSError, struct.error) as error:
         reason = " ".join(str(error).split())[:200] or "it ends early"  # the error's text on one line, cut to 200 characters
         raise CheckpointError(f"{source} is not a whole file of weights ({reason})", hint=repair_hint(source)) from error

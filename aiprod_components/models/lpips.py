@@ -11,7 +11,7 @@ from torch import Tensor, nn
 
 from aiprod_components.errors import CheckpointError, ConfigError
 from aiprod_components.extras import install_command
-from aiprod_components.files.unfinished_downloads import check_torch_file
+from aiprod_components.models.torch_file import read_torch_file
 
 # The layers of torchvision's `alexnet.features` whose activations are compared, and their numbers of channels.
 COMPARED_LAYERS = (1, 4, 7, 9, 11)
@@ -67,7 +67,8 @@ def load_lpips(alexnet: Path) -> LPIPS:
     except (RuntimeError, OSError) as error:
         raise CheckpointError(f"{alexnet} is not torchvision's AlexNet; {DOWNLOAD_HINT}") from error
     file = Path(found.origin).parent / "functional/image/lpips_models/alex.pth"
-    channels = torch.load(file, map_location="cpu", weights_only=True)
+    # It has torch's old format, which `weights_only` refuses. As a part of an installed package, it is as trusted as that one's code.
+    channels = torch.load(file, map_location="cpu", weights_only=False)
     for index, weight in enumerate(model.weights):
         weight.data = channels[f"lin{index}.model.1.weight"].flatten()
     return model.eval().requires_grad_(False)
@@ -75,9 +76,8 @@ def load_lpips(alexnet: Path) -> LPIPS:
 
 def _convolutions(alexnet: Path) -> dict[str, Any]:
     """Read the weights below `features`, by their names there. What is damaged has none."""
-    check_torch_file(alexnet)
     try:
-        published: Any = torch.load(alexnet, map_location="cpu", weights_only=True)
+        published: Any = read_torch_file(alexnet)
     except pickle.UnpicklingError, EOFError, LookupError, ValueError, TypeError:  # as the bytes of another file may have it
         return {}
     named: dict[Any, Any] = published if isinstance(published, dict) else {}

@@ -11,7 +11,7 @@ from safetensors import SafetensorError
 from aiprod_components.errors import CheckpointError
 from aiprod_components.files.file_changes import FileSnapshot
 from aiprod_components.files.presence import is_dir, is_file
-from aiprod_components.files.unfinished_downloads import check_download, check_torch_file
+from aiprod_components.files.unfinished_downloads import check_download
 from aiprod_components.models.tensor_file import TensorFile
 
 Load = Callable[..., Any]  # a class's `from_pretrained`
@@ -101,12 +101,9 @@ def _list_weights(folder: Path) -> list[Path]:
 
 
 def _read_weights(file: Path) -> dict[str, Any]:
-    import torch
+    from aiprod_components.models.torch_file import read_torch_file  # loads torch
 
-    if file.suffix == ".safetensors":
-        return TensorFile(file).read_all()
-    check_torch_file(file)
-    return torch.load(file, map_location="cpu", weights_only=True)
+    return TensorFile(file).read_all() if file.suffix == ".safetensors" else read_torch_file(file)
 
 
 def first_sentence(error: Exception) -> str:

@@ -50,6 +50,7 @@ def pretend_backends(seconds: Mapping[str, float] = EQUAL) -> Iterator[Counter[s
         patch.setattr(attention_dispatch, "_wrapped_flash_attn_3", lambda q, k, v, **_: (attend("flash3", q, k, v), None))
         patch.setattr(attention_dispatch, "sageattn", lambda q, k, v, **_: attend("sage", q, k, v))
         patch.setattr(attention_dispatch, "xops", SimpleNamespace(memory_efficient_attention=xformers))
+        patch.setattr(attention_dispatch, "_check_attention_backend_requirements", lambda backend: None)
         patch.setattr(kernel, "time_backends", lambda backends, device, dtype: {name: seconds[name] for name in backends})
         attention._fastest.cache_clear()
         try:

@@ -1,5 +1,6 @@
 """Write and read a training run's checkpoints. `checkpoint.pt` is the newest; two older ones are fallbacks in case it is damaged."""
 
+import errno
 import hashlib
 import re
 import shutil
@@ -149,7 +150,9 @@ def _has_right_sums(file: Path, stamp: tuple[int, ...]) -> bool:
     try:
         with zipfile.ZipFile(file) as archive:
             return archive.testzip() is None
-    except PermissionError:  # which is no damage
-        raise
-    except zipfile.BadZipFile, zlib.error, EOFError, OSError, RuntimeError, ValueError:
+    except OSError as error:
+        if error.errno not in (None, errno.EINVAL):  # a failing disk is no damage; a damaged offset makes an invalid seek
+            raise
+        return False
+    except zipfile.BadZipFile, zlib.error, EOFError, RuntimeError, ValueError:
         return False

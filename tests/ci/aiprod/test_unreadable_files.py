@@ -2,6 +2,7 @@
 
 import errno
 import os
+import zipfile
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -9,7 +10,7 @@ import pytest
 from sqlalchemy import make_url
 
 from aiprod.cli.videos.batch_folder import BatchFolder
-from aiprod.training.engine.checkpoints import saved_step, write_checkpoint
+from aiprod.training.engine.checkpoints import drop_damaged, saved_step, write_checkpoint
 from aiprod.training.pretrain.model_folder import link_all
 from aiprod_components.errors import ConfigError
 from aiprod_components.families.fingerprint import files_below, files_in
@@ -41,6 +42,17 @@ def test_a_run_with_an_unreadable_checkpoint_does_not_start_afresh(tmp_path):
     write_checkpoint({"step": 500}, tmp_path, after_step=0)
     with refused_while_unreadable(tmp_path / "checkpoint.pt"):
         saved_step(tmp_path)
+
+
+def test_a_checkpoint_is_not_deleted_for_an_error_in_reading_it(tmp_path, monkeypatch):
+    def fail(archive):
+        raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    write_checkpoint({"step": 500}, tmp_path, after_step=0)
+    monkeypatch.setattr(zipfile.ZipFile, "testzip", fail)
+    with pytest.raises(OSError, match=os.strerror(errno.EIO)):
+        drop_damaged(tmp_path, warn=pytest.fail)
+    assert (tmp_path / "checkpoint.pt").exists()
 
 
 def test_a_run_whose_folder_cannot_be_listed_does_not_start_afresh(tmp_path):

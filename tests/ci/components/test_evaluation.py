@@ -1,6 +1,7 @@
 """Folders of videos are as far apart as they look, and what cannot be compared is refused."""
 
 import json
+from functools import partial
 from pathlib import Path
 
 import numpy as np
@@ -71,6 +72,7 @@ def test_the_frechet_distance_of_normal_distributions_is_known() -> None:
 def test_lpips_is_that_of_torchmetrics(files: dict[str, Path], monkeypatch: pytest.MonkeyPatch) -> None:
     ours = load_lpips(files["alexnet"])
     monkeypatch.setattr(lpips, "_get_tv_model_features", lambda net, pretrained: ours.features)  # which would need torchvision
+    monkeypatch.setattr(torch, "load", partial(torch.load, weights_only=False))  # for its own weights, in torch's old format
     theirs = lpips._LPIPS(net="alex", pnet_rand=True)
     one, other = torch.rand(2, 3, 3, 96, 64, generator=torch.Generator().manual_seed(0))
     torch.testing.assert_close(ours(one, other), theirs(one, other, normalize=True).flatten(), rtol=1e-3, atol=1e-6)

@@ -13,7 +13,22 @@ from tests.support.docs.pages import PAGES, ROOT, blocks, commands
 
 FOREIGN = (
     *("aws", "cd", "cp", "createdb", "curl", "docker", "export", "git", "grpcurl", "helm", "hf", "install", "kind", "kubectl"),
-    *("base64", "cat", "openssl", "pg_dump", "pg_restore", "printf", "python3", "ray", "rsync", "serve", "sh", "systemctl", "useradd"),
+    *(
+        "base64",
+        "cat",
+        "openssl",
+        "pg_dump",
+        "pg_restore",
+        "printf",
+        "python3",
+        "python3.14",
+        "ray",
+        "rsync",
+        "serve",
+        "sh",
+        "systemctl",
+        "useradd",
+    ),
 )
 OWN_FILE = re.compile(r"(?:/app/)?((?:examples|k8s|compose|docs|aiprod_components)/[\w./-]+)")
 COMMANDS = [(block.page, words) for block in blocks("sh") for words in commands(block.code)]

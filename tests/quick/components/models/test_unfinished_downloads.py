@@ -67,14 +67,21 @@ def zero(file, gap):
     file.write_bytes(content)
 
 
-@pytest.mark.parametrize("is_zip", [True, False], ids=["zip", "before torch 1.6"])
-def test_a_gap_of_zeros_in_a_pth_file_is_refused(is_zip, matrices, tmp_path):
-    torch.save(matrices, file := tmp_path / "weights.pth", _use_new_zipfile_serialization=is_zip)
+def test_a_gap_of_zeros_in_a_pth_file_is_refused(matrices, tmp_path):
+    torch.save(matrices, file := tmp_path / "weights.pth")
     torch.testing.assert_close(read_state_dict(file), matrices)
     begin = file.read_bytes().index(matrices["3.weight"].numpy().tobytes())
-    zero(file, slice(begin + 1000, begin + (3000 if is_zip else 5000)))  # the old format has no checksums, only sizes between tensors
+    zero(file, slice(begin + 1000, begin + 3000))
     with pytest.raises(CheckpointError, match="not a whole file"):
         read_state_dict(file)
+
+
+def test_a_pth_file_of_the_old_format_is_refused_with_a_way_out_that_works(matrices, tmp_path):
+    torch.save(matrices, old := tmp_path / "old.pth", _use_new_zipfile_serialization=False)
+    with pytest.raises(CheckpointError, match=r"format of torch before 1\.6.*save it anew"):
+        read_state_dict(old)
+    torch.save(torch.load(old, weights_only=False), tmp_path / "new.pth")
+    torch.testing.assert_close(read_state_dict(tmp_path / "new.pth"), matrices)
 
 
 def test_a_pth_file_that_was_saved_without_checksums_is_read(matrices, tmp_path, request):

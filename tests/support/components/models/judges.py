@@ -2,6 +2,7 @@
 
 import torch
 from torch import Tensor, nn
+from torch.jit._script import script
 
 from aiprod_components.models.lpips import LPIPS
 
@@ -15,7 +16,7 @@ class Motion(nn.Module):
 
 
 def write_i3d(file):
-    torch.jit.script(Motion()).save(file)
+    script(Motion()).save(file)
     return file
 
 
