@@ -15,7 +15,7 @@ async def await_thread[T](work: Future[T], *, on_cancel: Callable[[], None]) -> 
     """
     waiting = asyncio.wrap_future(work)
     try:
-        return await asyncio.shield(waiting)
+        await asyncio.wait([waiting])  # not `shield`, which would log the error with which cancelled work ends
     except asyncio.CancelledError:
         on_cancel()
         work.cancel()  # takes effect only if the work has not begun
@@ -25,6 +25,7 @@ async def await_thread[T](work: Future[T], *, on_cancel: Callable[[], None]) -> 
         if not waiting.cancelled():
             waiting.exception()  # asyncio would log an exception that nobody has retrieved
         raise
+    return waiting.result()
 
 
 def fail_if_pending(answer: Future[Any], error: Exception) -> None:

@@ -95,7 +95,7 @@ def rounded(answer):
 
 def test_every_video_is_listed_as_it_was(api: Api, answers: Answers) -> None:
     listed = api.client().get("/v1/videos", params={"limit": 100}).json()
-    assert within(answers["videos"], listed) == answers["videos"]
+    assert rounded(within(answers["videos"], listed)) == rounded(answers["videos"])  # sums of seconds may differ in their last bit
 
 
 def test_every_file_is_served_as_it_was(api: Api, answers: Answers) -> None:

@@ -54,7 +54,10 @@ async def serving(reply: Reply, *, host: str = "127.0.0.1", port: int = 0, tls: 
     async with server:
         seen.port = server.sockets[0].getsockname()[1]
         PORTS.add(seen.port)
-        yield seen
+        try:
+            yield seen
+        finally:
+            server.abort_clients()  # or closing would wait for a reply that is silent on purpose
 
 
 def saying(body: bytes = b"", *, status: str = "200 OK", headers: str = "") -> Reply:

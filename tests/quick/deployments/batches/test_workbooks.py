@@ -116,7 +116,7 @@ def write_xlsb(path, sheets):
 
     def sheet(cells):
         rows = (record(0, struct.pack("<I21x", row)) + b"".join(cell(*each) for each in filled) for row, filled in by_row(cells))
-        return record(129) + record(148, bytes(16)) + record(145) + b"".join(rows) + record(146)
+        return record(129) + record(148, bytes(16)) + record(145) + b"".join(rows) + record(146) + record(130)
 
     names = (record(156, struct.pack("<II", name == "Hidden", at) + text(f"r{at}") + text(name)) for at, name in enumerate(sheets))
     files = {
