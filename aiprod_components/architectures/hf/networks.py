@@ -41,6 +41,8 @@ def network_class(library: str, name: str) -> Any:
     """
     if library.startswith(PLUGIN_LIBRARY):
         return load_code(load_plugin(library.removeprefix(PLUGIN_LIBRARY)).classes[name])
+    if library == "ltx2" and hasattr(import_module("diffusers"), name):  # from diffusers 0.44 on, the old place gives a warning
+        library = "diffusers"
     module = library if library in ("diffusers", "transformers") else f"diffusers.pipelines.{library}"
     return getattr(import_module(module), name)
 

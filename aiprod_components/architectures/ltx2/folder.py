@@ -160,6 +160,8 @@ def class_of(folder: Path, part: str) -> tuple[str, str]:
     named = read_json(index).get(part)
     if not isinstance(named, list) or [type(name) for name in named] != [str, str]:
         raise CheckpointError(f"{index} does not say what {part} is", hint=repair_hint(index))
+    if named[0] == "diffusers" and ("ltx2", named[1]) in known:  # as diffusers 0.44 saves these parts
+        return "ltx2", named[1]
     if tuple(named) not in known:
         expected = " or ".join(" ".join(each) for each in known)
         raise CheckpointError(f"{index} says that {part} is {' '.join(named)[:80]}, and LTX-2's is {expected}", hint=repair_hint(index))

@@ -242,6 +242,13 @@ def test_a_byte_order_mark_in_what_is_read_here_alone_does_no_harm(copy_of: Fold
     assert make_family("ltx2", weights=str(folder)).title.startswith("LTX-2 2.3, dev")
 
 
+def test_parts_that_the_index_lists_under_diffusers_itself_are_taken(copy_of: FolderOf):
+    index = (folder := copy_of("2.3")) / "model_index.json"
+    assert '"ltx2"' in index.read_text()
+    index.write_text(index.read_text().replace('"ltx2"', '"diffusers"'))
+    assert type(make_family("ltx2", weights=str(folder)).load("vocoder")).__name__ == "LTX2VocoderWithBWE"
+
+
 def test_everything_that_is_missing_is_named_at_once(copy_of: FolderOf):
     folder = copy_of("2.3")
     for name in ("text_encoder", "vocoder", "latent_upsampler", f"vae/{WEIGHTS}"):
