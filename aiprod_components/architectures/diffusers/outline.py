@@ -2,7 +2,7 @@
 
 from collections.abc import Collection
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import torch
 from torch import Tensor, nn
@@ -23,6 +23,9 @@ class OutlinedDiffusers(OutlinedLoras, DiffusersFamily):
         network = as_quantized(self.outline(name), self.quantized_bytes(name))
         if type(network).__name__ == "MochiTransformer3DModel":
             _run_on_the_host(network.get_submodule("rope"))  # it uses autocast, which the meta device does not support
+        if type(network).__name__ == "ZImageTransformer2DModel":
+            # From diffusers 0.44 on, each of its layers turns autocast off for its tensors' device, where no hook can reach.
+            cast(Any, torch.amp).autocast = _AutocastWithMeta
         return network
 
     def load_lora(self, file: Path) -> Lora:
@@ -32,6 +35,13 @@ class OutlinedDiffusers(OutlinedLoras, DiffusersFamily):
         """Return tensors filled with 1, in place of the stored tensors. `name` is a part of the model, and `keys` are tensor names."""
         shapes = self.shapes(name) if keys else {}
         return {key: torch.ones(shapes[key]) for key in keys}
+
+
+class _AutocastWithMeta(torch.autocast):
+    """Is `torch.autocast`, but takes the meta device for the CPU. torch itself raises for it, even to turn autocast off."""
+
+    def __init__(self, device_type: str, *args: Any, **kwargs: Any) -> None:
+        super().__init__("cpu" if device_type == "meta" else device_type, *args, **kwargs)
 
 
 def outline(family: DiffusersFamily) -> Family:
