@@ -123,6 +123,7 @@ class _StagePipeline:
 
     def _place(self, name: str, network: Any) -> Any:
         options = self._family.options
+        _unfreeze(network)
         if name.startswith("text_encoder"):
             return prepare_encoder(network, options, device=self._device)
         if name.startswith(DENOISING_PARTS):
@@ -174,6 +175,13 @@ class _StagePipeline:
         common = {"prompt": given.prompt, "generator": generator, "seed": seed, "output_type": OUTPUT_TYPE}
         taken = {name: value for name, value in common.items() if name in self._family.signature.common}
         return json.loads(given.settings) | taken | {each.name: _read_media(each, progress) for each in given.media}
+
+
+def _unfreeze(network: nn.Module) -> None:
+    """Leave `requires_grad` on, as diffusers does. PyTorch picks a matrix product's kernel by it, even without gradients."""
+    for weight in network.parameters():
+        if type(weight) is nn.Parameter and weight.is_floating_point() and not weight.is_inference():
+            weight.requires_grad_()
 
 
 def _cast_inputs(vae: Any) -> None:
