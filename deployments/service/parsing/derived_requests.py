@@ -9,7 +9,6 @@ from pydantic import BaseModel, Field
 
 from aiprod_components.errors import InvalidRequestError, MissingArtifactError, NotFoundError, shown
 from aiprod_components.families.base import Family
-from aiprod_components.pipelines.features.first_frame import plan_video
 from aiprod_components.pipelines.request.derived import extend_request, remix_request
 from aiprod_components.pipelines.request.field_errors import validated
 from aiprod_components.pipelines.request.nearest_sizes import nearest
@@ -104,8 +103,11 @@ class DerivedRequests:
         """Plan the full video of a draft: the draft's request with `draft` turned off."""
         fields = _validate(FinishFields, body)
         planned = self._plan(draft, fields, lambda request, family: (request.model_copy(update={"draft": False}), []))
-        begun = plan_video(planned.request.model_copy(update={"draft": True}), family=planned.family, families=self._reader.families)
-        return replace(planned, finishes=(draft.id, begun))
+        as_draft = planned.request.model_copy(update={"draft": True})
+        begun = plan_request(as_draft, family=planned.family, families=self._reader.families, options=JobFields())
+        # The stored request has the fitted values, so only the draft's warnings tell what was changed.
+        changes = [each for each in requested_of(draft)["warnings"] if each not in (*planned.warnings, *begun.warnings)]
+        return replace(planned, finishes=(draft.id, begun.plan), warnings=(*changes, *planned.warnings))
 
     def extend(self, source: Job, body: Body) -> PlannedRequest:
         """Plan a longer video that begins with the source."""

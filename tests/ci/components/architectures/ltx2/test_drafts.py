@@ -25,8 +25,7 @@ def replicas(folder_of):
 def test_a_finished_draft_is_the_video_made_at_once(pipeline, replicas, tmp_path, monkeypatch):
     monkeypatch.setattr(host, "SMALL_BYTES", 0)  # in three phases, as on a GPU
     steps = {} if pipeline in FIXED_STEPS else {"num_inference_steps": 4}
-    rate = {"fps": 16} if pipeline == "ic_lora" else {}  # the clip's: only the draft would warn of another
-    check_finishing(replicas(), tmp_path, body_for(pipeline, **steps, **rate))
+    check_finishing(replicas(), tmp_path, body_for(pipeline, **steps))
 
 
 @pytest.mark.slow
