@@ -6,7 +6,7 @@ from functools import reduce
 
 import pytest
 import torch
-from diffusers.pipelines.ltx2.latent_upsampler import LTX2LatentUpsamplerModel
+from diffusers import LTX2LatentUpsamplerModel
 from safetensors.torch import load_file, save_file
 
 from aiprod_components.architectures import make_family
