@@ -91,7 +91,7 @@ def _trim_of(video: Any) -> dict[str, float] | None:
 
 def _read_if_accepted(source: str | io.BytesIO) -> tuple[str, bytes] | None:
     with av.open(source, "r", **ANY_METADATA) as container:
-        media_type, codec = MEDIA_TYPES.get(container.format.name), _video_stream(container).codec.canonical_name
+        media_type, codec = MEDIA_TYPES.get(container.format.name), _video_stream(container).codec_context.codec.canonical_name
         is_small = (container.size or 0) <= MAX_BYTES and (container.duration or inf) <= MAX_SECONDS * av.time_base
         if not (media_type and codec in CODECS and is_small):
             return None

@@ -117,7 +117,7 @@ def main():
         aiprod(f"generate '{CAPTIONS[1]}' --server {url} --reference-video film.mp4 --frames 17 -o from-video.mp4")
         aiprod(f"generate '{CAPTIONS[0]}' --server {url} --size 64x64 --set enlarge=2 -o enlarged.mp4")
     with av.open("enlarged.mp4") as enlarged:
-        assert enlarged.streams.video[0].width == 128
+        assert enlarged.streams.video[0].codec_context.width == 128
     assert count_frames("from-text.mp4") == count_frames("from-video.mp4") == 17
 
 

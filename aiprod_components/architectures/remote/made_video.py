@@ -37,7 +37,7 @@ def read_made_video(data: bytes, *, name: str, image: InputImage | None = None, 
                 digest.update(pixels.contiguous().numpy().data)
                 check.add_frames(pixels[None, None])  # adds the batch and time dimensions
                 count += 1
-            shape = VideoShape(count, stream.height, stream.width, rate)
+            shape = VideoShape(count, stream.codec_context.height, stream.codec_context.width, rate)
             has_audio = bool(container.streams.audio)
         if mute and has_audio:
             data = _without_audio(data)

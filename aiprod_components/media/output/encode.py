@@ -113,7 +113,7 @@ class _AudioTrack:
         self._samples = audio.samples[0].clamp(-1, 1).contiguous().numpy()
         self._layout = CHANNEL_LAYOUTS[len(self._samples)]
         self._stream = container.add_stream("aac", rate=self._rate, options={"b": AUDIO_BITS_PER_SECOND})
-        self._stream.layout = self._layout
+        self._stream.codec_context.layout = self._layout
         self._written = 0
 
     def write(self, *, until: float) -> None:

@@ -83,7 +83,7 @@ def _audio_packets(track: AudioStream, audio: Waveform, blocks: range, *, begin:
     count = (len(blocks) + 2 * OVERLAP_PACKETS) * PACKET_SAMPLES
     places = np.arange(count) + origin - round(begin * audio.sample_rate)
     span = np.where((places >= 0) & (places < samples.shape[1]), samples.take(places, axis=1, mode="clip"), 0).astype(np.float32)
-    track.layout = CHANNEL_LAYOUTS[len(samples)]
+    track.codec_context.layout = CHANNEL_LAYOUTS[len(samples)]
     frame = av.AudioFrame.from_ndarray(np.ascontiguousarray(span), format="fltp", layout=CHANNEL_LAYOUTS[len(samples)])
     frame.sample_rate = audio.sample_rate
     frame.pts = 0

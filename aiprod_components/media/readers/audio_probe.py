@@ -86,7 +86,7 @@ def measure_audio_of_video(data: bytes, *, field: str) -> tuple[float, int, int]
     with suppress(InvalidMediaError), _open_file(data, field=field) as container:
         tracks = _count_tracks(container)
         if (stream := find_audio(container)) is not None:
-            return _measure_seconds(container, stream, field=field), tracks, stream.channels
+            return _measure_seconds(container, stream, field=field), tracks, stream.codec_context.channels
     return 0.0, tracks, 0
 
 
@@ -155,11 +155,11 @@ def find_audio(container: InputContainer, *, codecs: Collection[str] = (*AUDIO_C
 def _count_tracks(container: InputContainer) -> int:
     """Count the audio tracks. Beside others, one that FFmpeg has no decoder for is their copy, as is the spatial audio of an iPhone."""
     tracks = container.streams.audio
-    return sum(getattr(track, "codec", None) is not None for track in tracks) or len(tracks)
+    return sum(getattr(track.codec_context, "codec", None) is not None for track in tracks) or len(tracks)
 
 
 def _is_known(stream: AudioStream, codecs: Collection[str]) -> bool:
-    codec: Codec | None = getattr(stream, "codec", None)  # missing when FFmpeg does not know the codec
+    codec: Codec | None = getattr(stream.codec_context, "codec", None)  # missing when FFmpeg does not know the codec
     return codec is not None and codec.name in codecs
 
 

@@ -238,7 +238,7 @@ def find_video(container: InputContainer, *, field: str, codecs: Mapping[str, st
     if not streams:
         raise InvalidMediaError.about(field, "has no video stream", hint=f"use {ACCEPTED_VIDEO} with frames in it")
     stream = streams[0]
-    codec: Codec | None = getattr(stream, "codec", None)  # missing when FFmpeg does not know the codec
+    codec: Codec | None = getattr(stream.codec_context, "codec", None)  # missing when FFmpeg does not know the codec
     name = codec.canonical_name if codec else "something unknown"
     if name not in codecs:
         raise InvalidMediaError.about(field, f"must be coded in one of {', '.join(codecs.values())}, got {name}")
@@ -249,7 +249,7 @@ def find_video(container: InputContainer, *, field: str, codecs: Mapping[str, st
 
 def decoder_of(stream: VideoStream) -> VideoCodecContext:
     """Return the decoder for a stream's packets, one that reads transparency where there is any."""
-    name = ALPHA_DECODERS.get(stream.codec.canonical_name) if stream.metadata.get("alpha_mode") == "1" else None
+    name = ALPHA_DECODERS.get(stream.codec_context.codec.canonical_name) if stream.metadata.get("alpha_mode") == "1" else None
     if name is None:
         return stream.codec_context
     decoder = cast(VideoCodecContext, CodecContext.create(name, "r"))
@@ -262,7 +262,7 @@ def _check_announced(container: InputContainer, stream: VideoStream, *, field: s
     """Raise InvalidMediaError when the headers announce more than the limits allow."""
     seconds = stream.duration * stream.time_base if stream.duration and stream.time_base else (container.duration or 0) / av.time_base
     _check_length(float(seconds), count=stream.frames, field=field)
-    _check_size(stream.width, stream.height, count=stream.frames, field=field)
+    _check_size(stream.codec_context.width, stream.codec_context.height, count=stream.frames, field=field)
 
 
 def _check_length(seconds: float, *, count: int, field: str) -> None:
