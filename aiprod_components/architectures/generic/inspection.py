@@ -17,6 +17,7 @@ from torch import nn
 from aiprod_components.architectures.generic.description import DENOISING_PARTS, Description, Index
 from aiprod_components.architectures.generic.parameters import Declared, as_plain, declared_by, is_of_diffusers, read_signature
 from aiprod_components.architectures.generic.parts import build_pipeline, load_without_weights, part_class, pipeline_class
+from aiprod_components.architectures.generic.prompt_window import find_prompt_window
 from aiprod_components.architectures.generic.splits import find_decoding, find_text_encoders, names_in, source_of
 from aiprod_components.architectures.hf.hub_folder import INDEX
 from aiprod_components.architectures.hf.unserved import OTHER_SERVER_HINT
@@ -64,7 +65,7 @@ def inspect_pipeline(folder: Path, index: Index) -> Description:
         text_encoders=find_text_encoders(kind, networks) if can_split else (),
         decoding=find_decoding(kind, networks) if can_split else None,
         lora_loader=next((each.__name__ for each in kind.__mro__ if each.__module__ == "diffusers.loaders.lora_pipeline"), None),
-        max_tokens=_default_number(declared, "max_sequence_length") or _tokenizer_window(others.get("tokenizer")),
+        max_tokens=_default_number(declared, "max_sequence_length") or find_prompt_window(pipeline),
     )
 
 
@@ -101,11 +102,6 @@ def _default_number(declared: Mapping[str, Declared], name: str) -> int | None:
 
 def _first_number(*values: object) -> int | None:
     return next((value for value in values if type(value) is int and value > 0), None)
-
-
-def _tokenizer_window(tokenizer: Any) -> int | None:
-    window = _first_number(getattr(tokenizer, "model_max_length", None))
-    return window if window is not None and window < 2**31 else None  # transformers writes a huge number for "no limit"
 
 
 def _geometry_of(

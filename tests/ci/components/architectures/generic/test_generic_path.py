@@ -93,6 +93,12 @@ def test_what_the_pipeline_would_not_use_is_refused(fields, said, served):
         served.read(edit(**fields))
 
 
+@pytest.mark.parametrize(("name", "tokens"), [("latte", 120), ("animatediff", 77)])
+def test_a_prompt_is_refused_beyond_a_limit_that_no_parameter_states(name, tokens, untuned):
+    with pytest.raises(InvalidRequestError, match=f"reads {tokens} tokens"):
+        Served(untuned(name)).read({"prompt": "x y " * 100})
+
+
 def test_a_prompt_is_refused_by_a_pipeline_that_reads_none(untuned):
     served = Served(untuned(SVD))
     body = {"input_reference": sent_image(), "prompt": PROMPT}
