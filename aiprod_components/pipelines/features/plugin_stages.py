@@ -17,7 +17,7 @@ from aiprod_components.declarations import FRAMES, LATENTS, Stage
 from aiprod_components.errors import InvalidRequestError, PluginError
 from aiprod_components.plan import Call, Plan, Ref, Step, steps_needed
 from aiprod_components.plugins import blaming
-from aiprod_components.values import NPY, VideoShape, check_npy_size
+from aiprod_components.values import NPY, Loss, VideoShape, check_npy_size
 
 MAX_RAW_BYTES = 4_000_000_000  # max size of the raw frames that pass between two stages, through the object store
 MAX_SIDE = 8192  # of a frame that the encoders take
@@ -82,6 +82,7 @@ def with_stage(plan: Plan, use: StageUse) -> Plan:
         added = replace(added, encoding=replace(encoding, video=added.video))
         _check_frames(added, use, container=encoding.container)
         last = replace(last, call=raw)
+        plan = replace(plan, losses=(*plan.losses, *_audio_losses(added, use)))
     elif npy_shape(call) is not None:
         raise InvalidRequestError(f"{use.title} works on an mp4 or an image, not on npy", field="output_format", hint="ask for mp4")
     return replace(plan, steps=(*earlier, last, Step(unused(use.stage.name), added)), shape=added.video)
@@ -141,6 +142,17 @@ def _check_frames(call: RunPluginStage, use: StageUse, *, container: str) -> Non
     if is_odd or max(video.width, video.height) > MAX_SIDE:
         problem = f"{use.title} would make {video.width}x{video.height}, and the sides must be even and at most {MAX_SIDE}"
         raise InvalidRequestError(problem, field="width", hint="ask for another size")
+
+
+def _audio_losses(call: RunPluginStage, use: StageUse) -> list[Loss]:
+    """Return a loss if a stage changes the duration of a video with audio. Only the plugin knows how the audio would have to follow."""
+    before, after = call.given, call.video
+    frame_seconds = 1 / min(before.frame_rate, after.frame_rate)
+    has_audio = call.encoding is not None and call.encoding.sound is not None
+    if not has_audio or abs(after.seconds - before.seconds) < frame_seconds:
+        return []
+    change = f"{use.title} makes {after.seconds:.3g} s of {before.seconds:.3g} s, and the audio would only be cut or padded"
+    return [Loss(f"mute: {change}; set mute to true", field="mute")]
 
 
 def _unsuited(use: StageUse, plan: Plan) -> InvalidRequestError:

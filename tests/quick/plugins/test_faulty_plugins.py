@@ -142,3 +142,22 @@ def test_a_validator_that_changes_its_own_result_is_refused_rather_than_applied_
     """
     with pytest.raises(PluginError, match="field percent changes when it is stored"):
         make(site, source, more={"percent": 50})
+
+
+RETIMED = """
+class Fields(BaseModel):
+    speed: float = 1.0
+class Same(Bare):
+    def run(self, frames, call):
+        return frames
+retimed = lambda video, fields: replace(video, frame_rate=video.frame_rate * fields.speed)
+plugin = Plugin(fields=Fields, stages=[Stage("retimer", Same, takes="frames", shape=retimed)])
+"""
+
+
+def test_a_stage_that_would_put_the_audio_out_of_step_is_refused_unless_the_video_is_muted(site):
+    with pytest.raises(AiprodError, match=r"stage retimer of plugin acme makes .* audio.*set mute") as refusal:
+        make(site, RETIMED, more={"speed": 0.5})
+    assert refusal.value.field == "mute"
+    for accepted in ({"speed": 0.5, "mute": True}, {"speed": 1.01}):
+        assert "audio" not in " ".join(make(site, RETIMED, more=accepted).warnings)
