@@ -17,6 +17,7 @@ from deployments.jobs.files import OUTPUT, NewFile, new_file_id
 from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, Job
 from deployments.service.batch_input import IMAGES_ENDPOINT
 from deployments.service.content import find_content
+from deployments.service.documents.batches import INPUT_LOST_ERROR
 from deployments.service.documents.images import describe_image, describe_images
 from deployments.service.documents.videos import video_object
 from deployments.service.problems import problem_of
@@ -33,7 +34,7 @@ UNFINISHED_ERRORS: dict[str | None, dict[str, Any]] = {
     None: {"code": "cancelled", "message": "the video was cancelled or deleted; send the line again if it is wanted"},
     CANCELLED: {"code": "batch_cancelled", "message": "the batch was cancelled before this video was made"},
     EXPIRED: {"code": "batch_expired", "message": "the completion window ended before this video was made; send the line again"},
-    FAILED: {"code": "batch_failed", "message": "the server has lost the batch's input file; send the lines without a result again"},
+    FAILED: INPUT_LOST_ERROR,
 }
 
 
