@@ -332,18 +332,20 @@ class VideoLinks(_message.Message):
     def __init__(self, id: _Optional[str] = ..., expires_at: _Optional[int] = ..., ends_with_key: _Optional[bool] = ..., video: _Optional[str] = ..., thumbnail: _Optional[str] = ..., spritesheet: _Optional[str] = ..., preview: _Optional[str] = ..., stream: _Optional[str] = ..., events: _Optional[str] = ...) -> None: ...
 
 class VideoChunk(_message.Message):
-    __slots__ = ("data", "offset", "size", "media_type", "etag")
+    __slots__ = ("data", "offset", "size", "media_type", "etag", "warnings")
     DATA_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     SIZE_FIELD_NUMBER: _ClassVar[int]
     MEDIA_TYPE_FIELD_NUMBER: _ClassVar[int]
     ETAG_FIELD_NUMBER: _ClassVar[int]
+    WARNINGS_FIELD_NUMBER: _ClassVar[int]
     data: bytes
     offset: int
     size: int
     media_type: str
     etag: str
-    def __init__(self, data: _Optional[bytes] = ..., offset: _Optional[int] = ..., size: _Optional[int] = ..., media_type: _Optional[str] = ..., etag: _Optional[str] = ...) -> None: ...
+    warnings: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, data: _Optional[bytes] = ..., offset: _Optional[int] = ..., size: _Optional[int] = ..., media_type: _Optional[str] = ..., etag: _Optional[str] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class VideoEvent(_message.Message):
     __slots__ = ("video", "preview")

@@ -16,7 +16,7 @@ from aiprod_components.pipelines.features.moderation import VIDEO_CHECK
 from aiprod_components.values import AUDIO_TYPES
 from deployments.jobs.records import COMPLETED, LIVE, Job
 from deployments.service.auth import Link
-from deployments.service.documents.videos import requested_of
+from deployments.service.documents.videos import requested_of, warnings_of
 from deployments.service.file_ranges import FileRange
 from deployments.storage.artifacts import LINK_SECONDS, ArtifactStore, file_key, preview_key
 from deployments.storage.file_names import download_file_name
@@ -37,6 +37,7 @@ class Content:
     store: ArtifactStore
     link: str | None = None  # a URL at which the bucket serves the file directly
     data: bytes | None = None  # a preview's bytes, read at once because its file may be overwritten at any moment
+    warnings: tuple[str, ...] = ()  # those of the finished job that the file belongs to
 
     def large_range(self, start: int, end: int) -> FileRange | None:
         """Return the byte range if it is large enough for Serve's proxy to send it, or None if the ingress sends it.
@@ -70,14 +71,18 @@ def find_content(job: Job, variant: str, storage: Storage, must_be_checked: bool
     stat = storage.artifacts.stat(key)
     if stat is None:
         raise NotFoundError(f"the {variant} of video {job.id} does not exist any more", field="variant")
-    return Content(name, key, media_type, stat.size, stat.etag, storage.artifacts, storage.artifacts.link(key))
+    link = storage.artifacts.link(key)
+    return Content(name, key, media_type, stat.size, stat.etag, storage.artifacts, link, warnings=tuple(warnings_of(job)))
 
 
 def for_viewer(content: Content, variant: str, link: Link) -> Content:
-    """Adapt a file for the holder of a signed link: keep the prompt out of its name, and drop a bucket URL that outlasts the link."""
+    """Adapt a file for the holder of a signed link.
+
+    The file's name and its warnings may quote the prompt, which the holder must not see. A bucket's URL must not outlast the link.
+    """
     name = download_file_name("", video_id=link.video_id, variant=variant, media_type=content.media_type)
     ends_sooner = link.expires_at < time.time() + LINK_SECONDS
-    return replace(content, name=name, link=None if ends_sooner else content.link)
+    return replace(content, name=name, link=None if ends_sooner else content.link, warnings=())
 
 
 def not_completed(job: Job, *, field: str) -> ConflictError:

@@ -5,6 +5,7 @@ pass through the ingress. If the proxy runs without the front, the ingress reads
 """
 
 import json
+from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 
 from aiprod_client import video_pb2 as pb
@@ -27,9 +28,13 @@ class FileChunks:
     etag: str = ""
     # In a stream, the file holds only a part of the video. An offset in the file plus `shift` is the offset in the video.
     shift: int = 0
+    warnings: Sequence[str] = ()  # sent in the first chunk only
 
     def chunk(self, data: bytes, offset: int) -> pb.VideoChunk:
-        return pb.VideoChunk(data=data, offset=offset + self.shift, media_type=self.media_type, size=self.size, etag=self.etag)
+        warnings = self.warnings if offset == self.file.start else ()
+        return pb.VideoChunk(
+            data=data, offset=offset + self.shift, media_type=self.media_type, size=self.size, etag=self.etag, warnings=warnings
+        )
 
     def SerializeToString(self) -> bytes:  # noqa: N802 Serve calls this method on every message that a replica yields
         return MAGIC_PREFIX + json.dumps(asdict(self)).encode()

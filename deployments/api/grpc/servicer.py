@@ -44,7 +44,7 @@ from deployments.service.content import Content
 from deployments.service.documents.batches import Batch
 from deployments.service.documents.images import describe_image
 from deployments.service.documents.videos import Video, requested_of
-from deployments.service.file_ranges import CHUNK_BYTES, VIA_FRONT_KEY
+from deployments.service.file_ranges import CHUNK_BYTES, VIA_FRONT_KEY, FileRange
 from deployments.service.images import make_images
 from deployments.service.link_urls import file_url, links_object
 from deployments.service.links import LinkFields, new_link
@@ -426,13 +426,13 @@ def _range(request: pb.DownloadVideoRequest, *, size: int) -> tuple[int, int]:
 
 async def _chunks(content: Content, context: RayServegRPCContext, *, start: int, end: int) -> AsyncGenerator[pb.VideoChunk | FileChunks]:
     """Yield the file in chunks. An empty range is one empty chunk, with the file's size and media type."""
-    if _has_front(context) and (file := content.large_range(start, end)):
-        yield FileChunks(file, content.media_type, content.size, content.etag)
+    chunks = FileChunks(FileRange(content.key, start, end), content.media_type, content.size, content.etag, warnings=content.warnings)
+    if _has_front(context) and content.large_range(start, end):
+        yield chunks
         return
-    about: dict[str, Any] = {"size": content.size, "media_type": content.media_type, "etag": content.etag}
     if start == end:
-        yield pb.VideoChunk(offset=start, **about)
+        yield chunks.chunk(b"", start)
     async for piece in content.read(start, end):
         for at in range(0, len(piece), CHUNK_BYTES):
-            yield pb.VideoChunk(data=piece[at : at + CHUNK_BYTES], offset=start + at, **about)
+            yield chunks.chunk(piece[at : at + CHUNK_BYTES], start + at)
         start += len(piece)

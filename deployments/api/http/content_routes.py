@@ -17,6 +17,7 @@ from deployments.api.http.etags import matches_etag
 from deployments.api.http.link_urls import TOKEN_PARAMETER
 from deployments.api.http.routing import Authorized, Route, VideoId
 from deployments.api.http.streams import StreamResponse, event_stream
+from deployments.api.http.video_headers import warnings_header
 from deployments.api.proxies import base_url
 from deployments.service.auth import READ
 from deployments.service.file_ranges import VIA_FRONT_KEY
@@ -91,7 +92,11 @@ class ContentRoutes:
         ] = None,
         if_none_match: Annotated[str | None, Header(description="ETags of your copies, or `*`: answers 304 if one is current.")] = None,
     ) -> Response:
-        """Download the finished video, its thumbnail or spritesheet, or the latest preview."""
+        """Download the finished video, its thumbnail or spritesheet, or the latest preview.
+
+        A finished video's `warnings` are a JSON list in the header `x-aiprod-warnings`, except for a signed link.
+        With a bucket, the redirect has this header, and so has the response to `HEAD`.
+        """
         content = await self._service.content(video_id, caller=caller, variant=variant)
         tag = f'"{content.etag}"'
         if matches_etag(tag, if_none_match=if_none_match):
@@ -99,7 +104,7 @@ class ContentRoutes:
         if request.method == "HEAD":  # answered here for a bucket's files too, whose links are signed for GET
             return file_response(content, None, tag=tag, is_head=True)
         if content.link:
-            return RedirectResponse(content.link, 302)
+            return RedirectResponse(content.link, 302, warnings_header(content.warnings))
         return file_response(content, wanted if if_range in (None, tag) else None, tag=tag)
 
     async def download_upload(

@@ -7,6 +7,7 @@ from fastapi.responses import Response, StreamingResponse
 from starlette.types import Receive, Scope, Send
 
 from aiprod_components.errors import UnsatisfiableRangeError
+from deployments.api.http.video_headers import warnings_header
 from deployments.service.content import Content
 from deployments.service.file_ranges import FILE_RANGE_KEY, VIA_FRONT_KEY
 from deployments.storage.file_names import content_disposition
@@ -44,6 +45,7 @@ def cache_headers(tag: str) -> dict[str, str]:
 def file_response(content: Content, range_header: str | None, *, tag: str, is_head: bool = False) -> Response:
     """Respond with a file, or with a part of it. `tag` is the file's ETag."""
     headers = {**cache_headers(tag), "accept-ranges": "bytes", "content-disposition": content_disposition(content.name)}
+    headers |= warnings_header(content.warnings)
     part = parse_range(range_header, size=content.size)
     start, end = part or (0, content.size)
     headers |= {"content-length": str(end - start)}

@@ -24,9 +24,8 @@ MAX_WARNINGS_LENGTH = 2000  # max characters of the warnings header: proxies ref
 
 def video_headers(video: Video, *, seconds: float) -> dict[str, str]:
     """Return the headers of FILE_HEADERS for a video. `seconds` is how long the whole request took."""
-    warnings = {"x-aiprod-warnings": _as_header(video["warnings"])} if video["warnings"] else {}
     return {
-        **warnings,
+        **warnings_header(video["warnings"]),
         "server-timing": _server_timing(video["stages"], seconds=seconds),
         "x-aiprod-video-id": video["id"],
         "x-aiprod-seed": str(video["seed"]),
@@ -36,6 +35,11 @@ def video_headers(video: Video, *, seconds: float) -> dict[str, str]:
         "x-inference-time-s": f"{seconds:.3f}",
         "x-stage-durations": json.dumps(video["stage_durations"]),
     }
+
+
+def warnings_header(warnings: Sequence[str]) -> dict[str, str]:
+    """Return the header with a video's warnings, or no header if it has none."""
+    return {"x-aiprod-warnings": _as_header(warnings)} if warnings else {}
 
 
 def _as_header(texts: Sequence[str]) -> str:

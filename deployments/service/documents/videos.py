@@ -232,8 +232,6 @@ def video_object(job: Job, *, queue_position: int | None, hold: Hold | None = No
     output = job.output or {}
     shown = _as_made(job)
     durations = _stage_durations(job)
-    reported = (receipt.get("warning") for receipt in job.receipts)
-    of_steps = dict.fromkeys(warning for warning in reported if warning)
     return {
         "id": job.id,
         "object": "video",
@@ -245,7 +243,7 @@ def video_object(job: Job, *, queue_position: int | None, hold: Hold | None = No
         "completed_at": whole_seconds(job.completed_at) if status == COMPLETED else None,
         "expires_at": whole_seconds(job.expires_at),
         **shown,
-        "warnings": [*shown["warnings"], *output.get("warnings", ()), *of_steps],
+        "warnings": warnings_of(job),
         "error": cast("JobError | None", job.error),
         "remixed_from_video_id": job.remixed_from,
         "finished_from_video_id": job.finished_from,
@@ -266,6 +264,13 @@ def video_object(job: Job, *, queue_position: int | None, hold: Hold | None = No
         "stage_durations": durations,
         "inference_time_s": sum(durations.values()) if status == COMPLETED else None,
     }
+
+
+def warnings_of(job: Job) -> list[str]:
+    """Return the warnings of a job's request, its output and its steps."""
+    reported = (receipt.get("warning") for receipt in job.receipts)
+    of_steps = dict.fromkeys(warning for warning in reported if warning)
+    return [*_as_made(job)["warnings"], *(job.output or {}).get("warnings", ()), *of_steps]
 
 
 def _stage_durations(job: Job) -> dict[str, float]:

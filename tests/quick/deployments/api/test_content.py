@@ -1,6 +1,7 @@
 """Downloads: whole and in part, their names, and what they hold up."""
 
 import asyncio
+import json
 import threading
 from urllib.parse import quote
 
@@ -92,3 +93,18 @@ def test_a_stream_whose_later_parts_are_deleted_does_not_end_as_if_it_were_whole
     api.storage.artifacts.put(part_key(job.id, 0, is_checked=False), b"avcC1234")
     api.storage.jobs.finish(Claim.of(job), {"parts": 2}, [], None)
     assert api.client().get(f"/v1/videos/{job.id}/stream?offset=8").status_code == 404
+
+
+@pytest.mark.parametrize("bucket_link", [None, "http://127.0.0.1/bucket"])
+@pytest.mark.parametrize("method", ["GET", "HEAD"])
+def test_warnings_come_with_a_download_but_not_with_a_signed_link(make_api, monkeypatch, method, bucket_link):
+    api = make_api(keys=True)
+    owner = api.client(api.key("acme"))
+    video = owner.post("/v1/videos", json={"prompt": "a 猫 surfs"}).json()
+    api.finish(api.claim())
+    monkeypatch.setattr(api.storage.artifacts, "link", lambda key: bucket_link)
+    own = owner.request(method, f"/v1/videos/{video['id']}/content", follow_redirects=False)
+    assert json.loads(own.headers["x-aiprod-warnings"]) == video["warnings"]
+    link = owner.post(f"/v1/videos/{video['id']}/links").json()["video"]
+    viewed = api.client().request(method, link, follow_redirects=False)
+    assert viewed.status_code == own.status_code and "x-aiprod-warnings" not in viewed.headers

@@ -144,6 +144,22 @@ def test_the_front_sends_a_large_file_over_grpc(server, rpc, kind):
     assert server.handle.bytes_read == len(VIDEO) - 77
 
 
+@pytest.mark.parametrize("size", [0, 1000, len(VIDEO)], ids=["empty", "from the ingress", "from the front"])
+def test_a_download_has_the_videos_warnings_once(server, size):
+    video = server.api.client(server.key).post("/v1/videos", json={"prompt": "a 猫 surfs"}).json()
+    server.api.finish(server.api.claim(), {"video": ("video/mp4", VIDEO[:size])})
+    request = pb.DownloadVideoRequest(id=video["id"], offset=min(size, 77))
+
+    async def run():
+        answer = await server.get(f"/v1/videos/{video['id']}/content", server.key)
+        async with server.stub() as stub:
+            return answer, [chunk async for chunk in stub.DownloadVideo(request, metadata=bearer(server.key))]
+
+    answer, (first, *others) = asyncio.run(run())
+    assert json.loads(answer.headers["x-aiprod-warnings"]) == list(first.warnings) == video["warnings"] != []
+    assert not any(chunk.warnings for chunk in others)
+
+
 def test_a_paused_download_holds_one_part_and_ends_with_its_client(server):
     async def run():
         paused, left = asyncio.Event(), asyncio.Event()
