@@ -20,7 +20,6 @@ from deployments.results.erasure import JOBS_AT_ONCE, Eraser
 from deployments.results.index import STEPS, tenant_scope
 from deployments.service.auth import LOCAL_TENANT
 from deployments.storage.artifacts import batch_file_key
-from deployments.storage.pairing import Pairing
 from deployments.storage.stores import Storage
 
 MAX_PASSES = 5  # max rounds of erasing and searching again
@@ -61,7 +60,7 @@ class Erasure:
 
         Raises ConfigError if the artifact store is not this database's, and InvalidRequestError for an unknown tenant or user.
         """
-        Pairing(self._storage.database, self._storage.artifacts).check()  # with the wrong store, the rows would go and the files stay
+        self._storage.pairing.check()  # with the wrong store, the rows would go and the files stay
         found = self._find()
         if not self._known.has("tenant", self._tenant):  # the name is wrong, or this is not the server's database
             way_out = "run this with the server's --config and AIPROD_DATA"

@@ -7,7 +7,7 @@
     steps/{scope}/{identity}        cached results of steps; the scope says who may reuse them, and the identity is their hash
     steps/{scope}/{identity}.state  a long step's checkpoint, for the replica that resumes it
     files/{file}                    the requests or the results of a batch
-    aiprod-database                 the id of the job database that these files belong to
+    aiprod-database                 the id and the location of the job database that these files belong to
 
 A file appears whole or not at all, even in a local folder. The user may keep other files in the same folder or bucket.
 The patterns OWN_ENTRIES and OWN_KEY tell our files from the user's.
@@ -154,6 +154,8 @@ class ArtifactStore:
         self._reserve_bytes = reserve_bytes
         self._folder = Path(url.removeprefix("file://")) if url.startswith("file://") else None
         self._linked: ObjectStore | None = None
+        # Raises StoreRefusedError if the files are another database's. A server sets it (`pairing.py`), and each deletion calls it.
+        self.check_owner: Callable[[], None] = lambda: None
         try:
             if self._folder is not None:
                 make_private_folder(self._folder)
@@ -166,6 +168,11 @@ class ArtifactStore:
             raise ConfigError(
                 f"artifacts {url!r} cannot be opened ({error}); name file:///FOLDER, s3://BUCKET/PREFIX, gs://… or az://…"
             ) from error
+
+    @property
+    def folder(self) -> Path | None:
+        """Return the store's folder, or None for a bucket."""
+        return self._folder
 
     def put(self, key: str, data: bytes | memoryview | IO[bytes], *, media_type: str | None = None, is_lasting: bool = True) -> None:
         """Write a file. A lasting one outlives a power cut from then on. A bucket sends it with its type and name."""
@@ -214,6 +221,7 @@ class ArtifactStore:
     def check(self, prefix: str) -> None:
         """Write and delete a file, to find out whether the store accepts files and has space for them."""
         self.check_space()
+        self.check_owner()  # first, or the file would stay
         key = file_key(prefix, "try")
         self.put(key, os.urandom(PROBE_BYTES), is_lasting=False)
         self.delete(key)
@@ -255,7 +263,9 @@ class ArtifactStore:
 
     def delete(self, *keys: str) -> None:
         """Delete files. Missing ones are no error."""
-        self._ask_each(self._delete_one, keys)
+        if keys:
+            self.check_owner()
+            self._ask_each(self._delete_one, keys)
 
     def _ask_each[T](self, ask: Callable[[str], T], names: Sequence[str]) -> list[T]:
         """Make a request for each name. A bucket gets them side by side."""
@@ -271,8 +281,9 @@ class ArtifactStore:
     def delete_under(self, *prefixes: str) -> None:
         """Delete the files under some prefixes that have names of ours."""
         self.delete(*filter(OWN_KEY.fullmatch, chain.from_iterable(self._ask_each(self.keys_under, prefixes))))
-        if self._folder is None:
+        if self._folder is None or not prefixes:
             return
+        self.check_owner()
         for prefix in prefixes:  # unfinished files and empty folders are not listed
             for file in _find_unfinished(self._folder, prefix):
                 with suppress(OSError):

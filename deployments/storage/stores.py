@@ -53,8 +53,13 @@ class Storage:
     tenants: TenantStore
     leftovers: Leftovers  # where in the artifact store a crash may have left orphaned files
     artifacts: ArtifactStore
+    folder: Path  # the data folder
     pepper: bytes  # the server's secret, with which API keys are hashed and webhook secrets are derived
     reserve_bytes: int | None = None  # the free disk space below which new work is refused; None for the default
+
+    @property
+    def pairing(self) -> Pairing:
+        return Pairing(self.database, self.artifacts, data_folder=self.folder)
 
     def measure_disks(self) -> dict[str, DiskSpace]:
         """Return the disk space of the stores `database` and `artifacts`, leaving out a store that is not on a local disk."""
@@ -89,7 +94,7 @@ def open_storage(args: ApiArgs) -> Storage:
     try:
         storage = _assemble(args, database, pepper)
         command = f"AIPROD_DATA={shlex.quote(str(args.folder))} aiprod storage adopt"
-        Pairing(database, storage.artifacts).start(adopt_command=command)
+        storage.pairing.start(adopt_command=command)
     except BaseException:
         database.close()  # closing removes SQLite's log, which would damage a backup that is restored next
         raise
@@ -125,6 +130,7 @@ def _assemble(args: ApiArgs, database: Database, pepper: bytes) -> Storage:
         tenants=TenantStore(database),
         leftovers=Leftovers(database),
         artifacts=ArtifactStore(args.artifacts_url, timeouts=SHORT_TIMEOUTS, links=args.links, reserve_bytes=args.reserve_bytes),
+        folder=args.folder,
         pepper=pepper,
         reserve_bytes=args.reserve_bytes,
     )

@@ -26,12 +26,11 @@ storage = group("storage", help="Free space in the artifact store, or repair it 
 def adopt(config: Config = DEFAULT_CONFIG, as_json: AsJson = False) -> None:
     """Let the server start on a database and an artifact store that do not belong together.
 
-    No file is deleted. Afterwards, a server that uses the store's former database cannot start with this store.
+    No file is deleted. Afterwards, a server that uses the store's former database cannot start with this store,
+    and a running one deletes nothing from it. So never run this for a copy of a database on the original's store.
     """
-    from deployments.storage.pairing import Pairing
-
     opened = open_storage(config)
-    Pairing(opened.database, opened.artifacts).adopt()
+    opened.pairing.adopt()
     url = opened.artifacts.url
     database = opened.database.name
     print_result(f"the artifact store {url} now belongs to {database}", {"artifacts": url, "database": database}, as_json=as_json)
@@ -51,13 +50,12 @@ def prune(
     if not (dry_run or yes or sys.stdin.isatty()):
         raise InvalidRequestError("a deletion cannot be undone; add --yes, or --dry-run to count first", field="yes")
     from deployments.results.unknown_files import delete_unknown, find_unknown
-    from deployments.storage.pairing import Pairing
 
     opened = open_storage(config)
     if opened.database.read_identity() is None:
         error = f"no server has started with the job database {opened.database.name}, so it knows no file"
         raise InvalidRequestError(f"{error}; run this with the server's --config and AIPROD_DATA", field="config")
-    Pairing(opened.database, opened.artifacts).check()
+    opened.pairing.check()
     found = find_unknown(opened)
     counts = {"videos": len(found.videos), "files": len(found.files), "results": len(found.results)}
     if as_json:

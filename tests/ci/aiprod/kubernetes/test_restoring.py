@@ -4,11 +4,15 @@ import os
 import re
 import subprocess
 
+import pytest
+
+from aiprod_components.errors import ConfigError
 from deployments.config.settings import ApiArgs
 from deployments.storage.stores import open_storage
 from testbed.servers.postgres import find_programs
 from tests.support.deployments.stages_here import new_job
 from tests.support.graph import ROOT
+from tests.support.storage import Site
 
 
 def test_a_restored_database_knows_its_keys_and_requeues_the_job_that_was_running(
@@ -37,6 +41,9 @@ def test_a_restored_database_knows_its_keys_and_requeues_the_job_that_was_runnin
     old.database.close()
 
     run("pg_restore", empty)
+    with pytest.raises(ConfigError, match="aiprod storage adopt"):
+        storage(empty)
+    assert Site(tmp_path, database=empty).run("storage", "adopt").exit_code == 0
     new = storage(empty)
     assert new.keys.find(key).tenant == "acme"
     assert [(job.id, job.status) for job in new.jobs.reap(5)] == [(running.id, "queued")]

@@ -105,7 +105,7 @@ def test_servers_that_start_at_once_agree_on_one_identity(postgres, tmp_path):
     args = ApiArgs(families=[{"name": "miniature"}], data=str(tmp_path), database=postgres.create_schema("paired_at_once"))
     with ThreadPoolExecutor(4) as threads:
         databases = [storage.database for storage in threads.map(open_storage, [args] * 4)]
-    assert {database.identity for database in databases} == {(tmp_path / "artifacts" / MARKER).read_text()}
+    assert {database.identity for database in databases} == {(tmp_path / "artifacts" / MARKER).read_text().splitlines()[0]}
     for database in databases:
         database.close()
 
