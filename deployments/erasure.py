@@ -95,6 +95,8 @@ class Erasure:
         if not self._users:
             # No row names the sampler's state of a job that an earlier release has begun.
             storage.artifacts.delete_under(f"{STEPS}{tenant_scope(self._tenant)}")
+            # Only now, when a full disk has space again. No server can record the keys once their rows are gone.
+            storage.revocations.record(key.id for key in storage.keys.list(self._tenant))
             self._traces.delete_tenant()
         if storage.database.backups is not None:
             storage.database.backups.delete()

@@ -1,6 +1,6 @@
 """Run a dispatcher's periodic background tasks.
 
-The tasks requeue abandoned jobs, delete expired data, deliver webhooks, and tell autoscaling how much work is pending.
+The tasks requeue abandoned jobs, delete expired data, deliver webhooks, record revoked keys, and tell autoscaling how much work is pending.
 """
 
 import asyncio
@@ -27,6 +27,7 @@ from deployments.telemetry.logs import logger
 REAP_SECONDS = 2.0  # take back jobs whose leases have expired
 SWEEP_SECONDS = 30.0  # delete expired data, and fail jobs that no dispatcher can run
 DELIVERY_SECONDS = 1.0  # deliver webhooks
+REVOCATION_SECONDS = 10.0  # copy revocations of API keys between the database and the artifact store
 CLEARING_SECONDS = 3600.0  # delete files that no database row refers to
 PUBLISHING_SECONDS = 1.0  # publish the pending work for autoscaling; this is the minimum interval
 
@@ -71,6 +72,7 @@ class Maintenance:
             (self.sweep, SWEEP_SECONDS),
             (self._deliverer.deliver_due, DELIVERY_SECONDS),
             (self.fail_stranded, SWEEP_SECONDS),
+            (self.synchronize_revocations, REVOCATION_SECONDS),
             (self.clear, CLEARING_SECONDS),
             (self.publish, PUBLISHING_SECONDS),
         )
@@ -95,6 +97,9 @@ class Maintenance:
     async def sweep(self) -> None:
         """Remove expired videos, the step results beyond the cache's size, and old records."""
         await in_store_thread(self._sweep, seconds=None)
+
+    async def synchronize_revocations(self) -> None:
+        await in_store_thread(self._storage.revocations.synchronize, seconds=None)
 
     async def publish(self) -> None:
         """Publish the pending work for autoscaling."""

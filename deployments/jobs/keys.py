@@ -108,6 +108,12 @@ class KeyStore:
         with self._database.read() as connection:
             return connection.scalar(select(api_keys.c.id).limit(1)) is not None
 
+    def read_ids(self, *, is_revoked: bool) -> set[str]:
+        """Return the ids of the revoked keys, or of all others."""
+        revoked = api_keys.c.revoked_at.is_not(None)
+        with self._database.read() as connection:
+            return set(connection.scalars(select(api_keys.c.id).where(revoked if is_revoked else ~revoked)))
+
     def clear(self) -> int:
         """Delete all keys, and return how many there were."""
         with self._database.write() as connection:

@@ -7,6 +7,7 @@
     steps/{scope}/{identity}        cached results of steps; the scope says who may reuse them, and the identity is their hash
     steps/{scope}/{identity}.state  a long step's checkpoint, for the replica that resumes it
     files/{file}                    the requests or the results of a batch
+    revoked-keys/{id}               an empty file for each API key that was revoked or deleted
     aiprod-database                 the id and the location of the job database that these files belong to
 
 A file appears whole or not at all, even in a local folder. The user may keep other files in the same folder or bucket.
@@ -54,6 +55,7 @@ CREATION_TRIES = 5  # tries to create a local file, since a concurrent deletion 
 UNFINISHED = re.compile(r"#\d+$")  # matches an unfinished file: the storage library obstore writes KEY#1, and then renames it to KEY
 ABANDONED_SECONDS = 3600.0  # an unfinished file of this age has no writer any more
 BATCH_FILES = "files"  # the folder of the batches' files
+REVOKED_KEYS = "revoked-keys"  # the folder of the records of revoked API keys
 MARKER = "aiprod-database"  # the key of the file with the job database's id
 JOB_ID = re.compile(r"video_[0-9a-f]{32}")
 # For each top-level folder, the names that this or any earlier version of AIPROD puts directly into it.
@@ -61,8 +63,9 @@ OWN_ENTRIES = {
     "videos": JOB_ID,
     "steps": re.compile(r"shared|tenant-[0-9a-f]{32}|video_[0-9a-f]{32}"),
     BATCH_FILES: re.compile(r"file-[0-9a-f]{32}(#\d+)?"),
+    REVOKED_KEYS: re.compile(r"key_[0-9a-f]{16}(#\d+)?"),
 }
-# Matches every key that this or any earlier version of AIPROD writes in those folders. Beyond the keys listed at the top:
+# Matches every key that this or any earlier version of AIPROD writes in those folders, and may delete. Beyond the keys listed at the top:
 # - `try` is the file that tests whether the store can be written.
 # - `.paused` marks the sampler checkpoint at which a job with `draft: true` has stopped.
 # - `draft/` is written only by earlier versions.

@@ -29,7 +29,8 @@ from deployments.jobs.tenants import TenantStore
 from deployments.storage.artifacts import ArtifactStore, has_only_artifacts, sync
 from deployments.storage.buckets import SHORT_TIMEOUTS
 from deployments.storage.data_folder import LOCK_FILE, translate_folder_errors
-from deployments.storage.pairing import Pairing
+from deployments.storage.pairing import STORE_ERRORS, Pairing
+from deployments.storage.revocations import Revocations
 
 # An existing data folder that has other uses too must not be made private. These two constants help to detect such uses.
 OWN_NAMES = ("artifacts", "loras", "pepper", LOCK_FILE)  # what the server itself puts into the folder, besides the database
@@ -61,6 +62,10 @@ class Storage:
     def pairing(self) -> Pairing:
         return Pairing(self.database, self.artifacts, data_folder=self.folder)
 
+    @property
+    def revocations(self) -> Revocations:
+        return Revocations(self.database, self.keys, self.artifacts)
+
     def measure_disks(self) -> dict[str, DiskSpace]:
         """Return the disk space of the stores `database` and `artifacts`, leaving out a store that is not on a local disk."""
         sqlite_space = self.database.space  # None for PostgreSQL
@@ -87,6 +92,7 @@ class Storage:
 def open_storage(args: ApiArgs) -> Storage:
     """Open the stores for a server: create what is missing, migrate the database, and check that the artifacts are its own.
 
+    Keys that a restored backup has made valid are revoked again.
     Raises ConfigError. At a first start it raises the artifact store's errors too.
     """
     pepper = _prepare_folder(args.folder)
@@ -94,7 +100,9 @@ def open_storage(args: ApiArgs) -> Storage:
     try:
         storage = _assemble(args, database, pepper)
         command = f"AIPROD_DATA={shlex.quote(str(args.folder))} aiprod storage adopt"
-        storage.pairing.start(adopt_command=command)
+        if storage.pairing.start(adopt_command=command):
+            with suppress(*STORE_ERRORS):  # the dispatchers' maintenance tries again
+                storage.revocations.apply()
     except BaseException:
         database.close()  # closing removes SQLite's log, which would damage a backup that is restored next
         raise

@@ -116,7 +116,8 @@ def test_the_copy_of_a_lost_database_keeps_its_jobs(site):
 def test_an_erasure_leaves_no_copy_and_no_file(site):
     site.start()
     assert site.run("tenants", "erase", "local", "--yes").exit_code == 0
-    assert not list(site.folder.glob("*backup*")) and list_files(site.folder / "artifacts") == {"aiprod-database"}
+    left = {key for key in list_files(site.folder / "artifacts") if not key.startswith("revoked-keys/")}
+    assert not list(site.folder.glob("*backup*")) and left == {"aiprod-database"}
 
 
 @with_the_last

@@ -18,7 +18,7 @@ from aiprod.cli.groups import group
 from aiprod.cli.terminal import format_time, print_rows
 from aiprod.cli.videos.ids import ID_HELP, expand_id
 from aiprod.default_config import DEFAULT_CONFIG
-from aiprod_components.errors import InvalidRequestError, shown
+from aiprod_components.errors import AiprodError, InvalidRequestError, shown
 from aiprod_components.names import find_flaw, find_look_alikes, show_name, suggest_name
 
 if TYPE_CHECKING:  # Ray and SQLAlchemy take seconds to import
@@ -97,10 +97,16 @@ def revoke_key(
     as_json: AsJson = False,
 ) -> None:
     """Revoke an API key."""
-    store = open_storage(config).keys
-    ids = [record.id for record in reversed(store.list())]
+    storage = open_storage(config)
+    ids = [record.id for record in reversed(storage.keys.list())]
     key = expand_id(key, ids, kind="key")
-    if not store.revoke(key):
+    was_valid = storage.keys.revoke(key)
+    if key in ids:
+        try:
+            _record_revocations(storage, [key])
+        except AiprodError:  # a leaked key must end even without the store, which a container's command does not know
+            err.say("a running server records this in its artifact store within seconds; until then, restoring a backup would undo it")
+    if not was_valid:
         error = f"{key} is revoked already" if key in ids else f"there is no key {shown(key)}"
         raise InvalidRequestError(f"{error}; `aiprod keys list` shows the keys", field="key")
     print_result(f"{key} is revoked", {"id": key, "revoked": True}, as_json=as_json)
@@ -119,6 +125,8 @@ def clear_keys(
     if not (yes or typer.confirm("Delete the API keys of all tenants? This cannot be undone.", err=True)):
         raise typer.Exit(FAILED)
     storage = find_storage(config)
+    if storage is not None and storage.keys.has_any():  # first: no server can record a key once its row is gone
+        _record_revocations(storage, [record.id for record in storage.keys.list()])
     count = 0 if storage is None else storage.keys.clear()
     print_result(f"keys deleted: {count}", {"deleted": count}, as_json=as_json)
     err.say("a running server still asks for keys; restart it without --keys and `keys: true`")
@@ -200,6 +208,12 @@ def find_storage(config: Path) -> "Storage | None":
     from deployments.storage.admin import find_admin_storage
 
     return find_admin_storage(config)
+
+
+def _record_revocations(storage: "Storage", ids: Sequence[str]) -> None:
+    """Keep keys revoked after a restore. Raises ConfigError if the config names another store than the server's, and the store's errors."""
+    storage.pairing.check()
+    storage.revocations.record(ids)
 
 
 def _tenant_names(storage: "Storage | None") -> set[str]:
