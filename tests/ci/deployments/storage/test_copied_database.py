@@ -8,6 +8,7 @@ import pytest
 
 from aiprod_components.errors import ConfigError, StoreRefusedError, StoreUnavailableError
 from deployments.storage.artifacts import MARKER, ArtifactStore
+from testbed.servers.postgres import find_programs, running_postgres
 from tests.support.commands import refused
 from tests.support.storage import Site
 
@@ -106,6 +107,18 @@ def test_postgresql_is_told_from_its_copy_by_any_user(postgres, tmp_path):
     execute(postgres, "CREATE DATABASE staging TEMPLATE production OWNER unprivileged")
     with pytest.raises(ConfigError, match="is a copy"):
         start("staging", "unprivileged")
+
+
+def test_a_database_of_the_same_name_on_another_server_is_a_copy(postgres, tmp_path):
+    site = Site(tmp_path / "data", database=postgres.create_database("namesake"))
+    identity = site.start().storage.database.identity
+    site.stop()
+    with running_postgres(find_programs()) as other:
+        copy = Site(site.folder, database=other.create_database("namesake"))
+        copy.run("tenants", "set", "acme", "--weight", "2")  # creates the tables
+        execute(other, f"INSERT INTO database_identity VALUES (1, '{identity}')", database="namesake")
+        with pytest.raises(ConfigError, match="is a copy"):
+            copy.start()
 
 
 def test_a_server_starts_where_postgresql_hides_its_identifier(postgres, tmp_path):
