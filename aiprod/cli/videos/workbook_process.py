@@ -9,25 +9,25 @@ import json
 import re
 import resource
 import sys
-import zlib
 from contextlib import suppress
 from pathlib import Path
 from zipfile import BadZipFile, ZipFile, is_zipfile
 
-from python_calamine import CalamineError, CalamineSheet, CalamineWorkbook, SheetTypeEnum, SheetVisibleEnum
+from python_calamine import CalamineError, CalamineSheet, CalamineWorkbook, CellError, CellErrorType, SheetTypeEnum, SheetVisibleEnum
 
 # Exit codes.
 UNREADABLE = 3  # the file is not a readable workbook; the output says why
 TOO_LARGE = 4  # reading the workbook exceeds the memory limit
-FORMULA_ERROR = 5  # a formula has an error as its value, such as #DIV/0!; the output has the cell's name and the error
+FORMULA_ERROR = 5  # a formula has an error as its value, such as #DIV/0!; the output has the sheet, the cell and the error
 # Matches the XML of a cell with a formula but no computed value, as openpyxl and pandas save it.
 # Cells of type "str" are excluded: Excel saves that type for a formula whose computed value is empty.
 FORMULA_WITHOUT_VALUE = re.compile(rb'<c (?![^>]*t="str")[^>]*><f\b[^>]*>[^<]*</f>(<v ?/>|<v></v>|</c>)')
-# Matches the XML of a cell with a formula's error, which calamine would read as empty, and captures the cell's name and the error.
-# #N/A is excluded: it stands for a missing value.
-CELL_WITH_ERROR = re.compile(rb'<c r="(\w+)"[^>]*t="e"[^>]*>(?:<f\b[^>]*>(?:[^<]*</f>)?)?<v>(#(?!N/A)[^<]{1,30})</v>')
 CHUNK_BYTES = 1 << 20  # how much of a sheet's XML is read at a time
 MAX_EXACT_INTEGER = 2**53 - 1  # above it, several integers share one float
+
+
+class _FormulaError(Exception):
+    """A cell has an error as its value. The args are the sheet's name, the cell's name and the error."""
 
 
 def main(path: str, memory_bytes: str) -> int:
@@ -35,18 +35,16 @@ def main(path: str, memory_bytes: str) -> int:
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # an abort must not leave a core dump
     with suppress(ValueError, OSError):  # a lower limit is already set, or macOS refuses the limit
         resource.setrlimit(resource.RLIMIT_AS, (int(memory_bytes), int(memory_bytes)))
-    with suppress(OSError, BadZipFile, zlib.error):  # if the file is damaged, calamine reports that below
-        if found := _search_sheets(path, CELL_WITH_ERROR):
-            json.dump([part.decode(errors="replace") for part in found.groups()], sys.stdout)
-            return FORMULA_ERROR
     try:
         # Detect the format from the content, not the name: some programs save .xlsx as .xls.
         with Path(path).open("rb") as file, CalamineWorkbook.from_filelike(file) as book:
             tables = (each for each in book.sheets_metadata if each.typ == SheetTypeEnum.WorkSheet)
             visible = (each.name for each in tables if each.visible == SheetVisibleEnum.Visible)
             sheets = {name: _filled_rows(book.get_sheet_by_name(name)) for name in visible}
-        has_formula_without_value = _search_sheets(path, FORMULA_WITHOUT_VALUE) is not None
-        sys.stdout.write(json.dumps([sheets, has_formula_without_value]))
+        sys.stdout.write(json.dumps([sheets, _has_formula_without_value(path)]))
+    except _FormulaError as error:
+        json.dump(error.args, sys.stdout)
+        return FORMULA_ERROR
     except (CalamineError, OSError, BadZipFile) as error:
         json.dump(str(error), sys.stdout)
         return UNREADABLE
@@ -59,15 +57,26 @@ def main(path: str, memory_bytes: str) -> int:
 
 
 def _filled_rows(sheet: CalamineSheet) -> list[tuple[int, list[tuple[int, str]]]]:
-    """Return each filled row's number, with the columns and texts of its filled cells."""
+    """Return each filled row's number, with the columns and texts of its filled cells. Raises _FormulaError."""
     first_row, first_column = sheet.start or (0, 0)
     rows: list[tuple[int, list[tuple[int, str]]]] = []
-    for number, row in enumerate(sheet.to_python(), first_row + 1):
-        texts = ((column, _as_text(cell)) for column, cell in enumerate(row, first_column + 1) if cell != "")
-        cells = [(column, text) for column, text in texts if text]
+    for number, row in enumerate(sheet.to_python(preserve_errors=True), first_row + 1):
+        cells: list[tuple[int, str]] = []
+        for column, cell in enumerate(row, first_column + 1):
+            if isinstance(cell, CellError):
+                if cell.type != CellErrorType.NA:  # #N/A stands for a missing value
+                    raise _FormulaError(sheet.name, f"{_column_letters(column)}{number}", cell.value)
+            elif cell != "" and (text := _as_text(cell)):
+                cells.append((column, text))
         if cells:
             rows.append((number, cells))
     return rows
+
+
+def _column_letters(column: int) -> str:
+    """Return the name of a column that is counted from 1, such as AB for 28."""
+    before, last = divmod(column - 1, 26)
+    return (_column_letters(before) if before else "") + chr(ord("A") + last)
 
 
 def _as_text(cell: object) -> str:
@@ -77,19 +86,19 @@ def _as_text(cell: object) -> str:
     return str(int(cell) if isinstance(cell, float) and cell.is_integer() else cell).strip()
 
 
-def _search_sheets(path: str, pattern: re.Pattern[bytes]) -> re.Match[bytes] | None:
-    """Return the first match in the XML of an .xlsx file's sheets, for what calamine does not report."""
+def _has_formula_without_value(path: str) -> bool:
+    """Search the XML of an .xlsx file's sheets for a formula that was never calculated, which calamine does not report."""
     if not is_zipfile(path):
-        return None
+        return False
     with ZipFile(path) as archive:
         for name in (name for name in archive.namelist() if name.startswith("xl/worksheets/")):
             with archive.open(name) as sheet:
                 last = b""
                 while chunk := sheet.read(CHUNK_BYTES):
-                    if found := pattern.search(last + chunk):
-                        return found
+                    if FORMULA_WITHOUT_VALUE.search(last + chunk):
+                        return True
                     last = chunk
-    return None
+    return False
 
 
 if __name__ == "__main__":

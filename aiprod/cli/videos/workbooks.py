@@ -11,7 +11,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from aiprod.cli.videos import workbook_process
-from aiprod_components.errors import DecoderError, InvalidRequestError
+from aiprod_components.errors import DecoderError, InvalidRequestError, shown
 from aiprod_components.files.tables.grids import Sheet
 
 WORKBOOK_SUFFIXES = (".xlsx", ".xlsm", ".xlsb", ".xls", ".ods")
@@ -30,8 +30,9 @@ def read_workbook(path: Path, say: Callable[[str], object]) -> dict[str, Sheet]:
         message = f"{path} cannot be read as a workbook ({json.loads(child.stdout)}); save it again as .xlsx, or as CSV"
         raise InvalidRequestError(message, field="file")
     if child.returncode == workbook_process.FORMULA_ERROR:
-        cell, error = json.loads(child.stdout)
-        raise InvalidRequestError(f"{path}: cell {cell} has the formula error {error}; correct or clear that cell", field="file")
+        sheet, cell, error = json.loads(child.stdout)
+        problem = f"{path}, sheet {shown(sheet)}: cell {cell} has the formula error {error}"
+        raise InvalidRequestError(f"{problem}; correct or clear that cell", field="file")
     if child.returncode == workbook_process.TOO_LARGE or child.returncode < 0:  # calamine aborts when memory runs out
         problem = f"is damaged, or has a cell so far from the others that it needs over {max_bytes // 10**6} MB"
         raise InvalidRequestError(f"{path} {problem}; copy the rows into a new workbook, or save them as CSV", field="file")

@@ -2,6 +2,7 @@
 
 import struct
 import sys
+from dataclasses import dataclass
 from zipfile import ZipFile
 
 import pytest
@@ -24,6 +25,15 @@ SHOTS = {
 }
 ROW = ("12", {"prompt": "a ball", "seconds": 0.5})
 LAST_CELL = (1_048_575, 16_383)
+
+
+@dataclass
+class Failed:
+    """A cell whose value is an error: a formula's result, or pasted as a value. `code` stands for it in the binary formats."""
+
+    text: str
+    code: int
+    is_formula: bool = True
 
 
 def by_row(cells):
@@ -52,6 +62,8 @@ def links(*targets):
 
 def write_xlsx(path, sheets, more=()):
     def cell(row, column, value):
+        if isinstance(value, Failed):
+            return f'<c r="{letters(column)}{row + 1}" t="e">{"<f>A1</f>" * value.is_formula}<v>{value.text}</v></c>'
         content = f' t="inlineStr"><is><t>{value}</t></is>' if isinstance(value, str) else f"><v>{value}</v>"
         return f'<c r="{letters(column)}{row + 1}"{content}</c>'
 
@@ -70,6 +82,10 @@ def write_xlsx(path, sheets, more=()):
 
 def write_ods(path, sheets):
     def cell(value):
+        if isinstance(value, Failed):
+            kind = 'office:value-type="string" office:string-value="" calcext:value-type="error"'
+            formula = 'table:formula="of:=[.A1]"' * value.is_formula
+            return f"<table:table-cell {formula} {kind}><text:p>{value.text}</text:p></table:table-cell>"
         if isinstance(value, str):
             return f'<table:table-cell office:value-type="string"><text:p>{value}</text:p></table:table-cell>'
         return f'<table:table-cell office:value-type="float" office:value="{value}"/>'
@@ -112,6 +128,9 @@ def write_xlsb(path, sheets):
 
     def cell(column, value):
         place = struct.pack("<II", column, 0)
+        if isinstance(value, Failed):
+            formula = struct.pack("<HIBBI", 0, 2, 0x1C, value.code, 0)
+            return record(11, place + bytes([value.code]) + formula) if value.is_formula else record(3, place + bytes([value.code]))
         return record(6, place + text(value)) if isinstance(value, str) else record(5, place + struct.pack("<d", value))
 
     def sheet(cells):
@@ -127,7 +146,42 @@ def write_xlsb(path, sheets):
     return write_zip(path, files | {f"xl/worksheets/{name}.bin": sheet(cells) for name, cells in sheets.items()})
 
 
-WRITERS = {"xlsx": write_xlsx, "ods": write_ods, "xlsb": write_xlsb}
+def write_xls(path, sheets):
+    def record(kind, content=b""):
+        return struct.pack("<HH", kind, len(content)) + content
+
+    def part(kind, records):
+        return record(0x809, struct.pack("<HH12x", 0x600, kind)) + b"".join(records) + record(0x0A)
+
+    def cell(row, column, value):
+        place = struct.pack("<HHH", row, column, 0)
+        if isinstance(value, Failed):
+            formula = struct.pack("<BxB3xH6xHBB", 2, value.code, 0xFFFF, 2, 0x1C, value.code)
+            return record(0x06, place + formula) if value.is_formula else record(0x205, place + bytes([value.code, 1]))
+        if isinstance(value, str):
+            return record(0x204, place + struct.pack("<HB", len(value), 1) + value.encode("utf-16-le"))
+        return record(0x203, place + struct.pack("<d", value))
+
+    def entry(name, kind, child, start, size):
+        return struct.pack("<64sHBBiii36xiQ", name.encode("utf-16-le"), 2 * len(name) + 2, kind, 1, -1, -1, child, start, size)
+
+    # The stream has a slot of 4096 bytes for the names, and one for each sheet.
+    names = (
+        record(0x85, struct.pack("<IBxBB", 4096 * at, name == "Hidden", len(name), 1) + name.encode("utf-16-le"))
+        for at, name in enumerate(sheets, 1)
+    )
+    tables = (part(0x10, (cell(*place, value) for place, value in sorted(cells.items()))) for cells in sheets.values())
+    stream = b"".join(each.ljust(4096, b"\0") for each in (part(5, names), *tables))
+    # A compound file of 512-byte sectors: the header, the table of sectors, the directory, and the stream.
+    header = struct.pack("<16x5H6x10i", 0x3E, 3, 0xFFFE, 9, 6, 0, 1, 1, 0, 4096, -2, 0, -2, 0, 0)
+    chain = [-3, -2, *range(3, len(stream) // 512 + 2), -2]
+    directory = entry("Root Entry", 5, 1, -2, 0) + entry("Workbook", 2, -1, 2, len(stream))
+    sectors = (bytes.fromhex("d0cf11e0a1b11ae1") + header, struct.pack(f"<{len(chain)}i", *chain), directory.ljust(512, b"\0"))
+    path.write_bytes(b"".join(each.ljust(512, b"\xff") for each in sectors) + stream)
+    return path
+
+
+WRITERS = {"xlsx": write_xlsx, "ods": write_ods, "xlsb": write_xlsb, "xls": write_xls}
 
 
 def rows_of(path, **options):
@@ -176,7 +230,7 @@ def test_a_note_at_some_distance_changes_nothing(kind, tmp_path):
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux limits the address space")
-@pytest.mark.parametrize("kind", WRITERS)
+@pytest.mark.parametrize("kind", ["xlsx", "ods", "xlsb"])  # an .xls sheet has only 256 columns
 def test_a_stray_cell_in_the_last_corner_is_refused(kind, tmp_path):
     with pytest.raises(InvalidRequestError, match="CSV"):
         rows_of(WRITERS[kind](tmp_path / f"a.{kind}", {"Shots": SHOTS | {LAST_CELL: "x"}}))
@@ -239,3 +293,17 @@ def test_a_formulas_error_is_refused_and_named_with_its_cell(error, tmp_path):
     sheet = f'<worksheet><sheetData><row r="7"><c r="B7" t="e"><f>A1:A2</f><v>{error}</v></c></row></sheetData></worksheet>'
     with pytest.raises(InvalidRequestError, match=f"cell B7 has the formula error {error}; correct or clear"):
         rows_of(write_xlsx(tmp_path / "a.xlsx", {"Shots": SHOTS}, {"xl/worksheets/Shots.xml": sheet}))
+
+
+@pytest.mark.parametrize("is_formula", [True, False])
+@pytest.mark.parametrize("kind", WRITERS)
+def test_a_row_whose_image_is_an_error_does_not_become_a_video_without_it(kind, is_formula, tmp_path):
+    cells = SHOTS | {(2, 27): "Image", (4, 27): Failed("#REF!", 0x17, is_formula)}
+    with pytest.raises(InvalidRequestError, match="sheet 'Shots': cell AB5 has the formula error #REF!"):
+        rows_of(WRITERS[kind](tmp_path / f"a.{kind}", {"Shots": cells}))
+
+
+@pytest.mark.parametrize("kind", WRITERS)
+def test_a_missing_value_and_an_error_in_a_hidden_sheet_change_nothing(kind, tmp_path):
+    sheets = {"Hidden": {(0, 0): Failed("#REF!", 0x17)}, "Shots": SHOTS | {(2, 4): "Seed", (4, 4): Failed("#N/A", 0x2A)}}
+    assert rows_of(WRITERS[kind](tmp_path / f"a.{kind}", sheets)) == [ROW]
