@@ -3,6 +3,7 @@ kind: Kustomization
 namespace: aiprod
 resources:
   - claim.yaml
+  - networkpolicy.yaml
   - rayjob.yaml
 images:
   - name: aiprod

@@ -33,6 +33,19 @@ def faults(documents: list[Document]) -> list[str]:
     return [fault for document in documents for fault in schema_faults(document)] or list(reference_faults(documents))
 
 
+def training_documents() -> list[Document]:
+    return [document for name in read(TRAINING / "kustomization.yaml")[0]["resources"] for document in read(TRAINING / name)]
+
+
+def allowed_labels(selector: Document) -> dict[str, list[str]]:
+    allowed = {key: [value] for key, value in selector.get("matchLabels", {}).items()}
+    return allowed | {each["key"]: each["values"] for each in selector.get("matchExpressions", ())}
+
+
+def selects(selector: Document, labels: dict[str, str]) -> bool:
+    return all(labels.get(key) in values for key, values in allowed_labels(selector).items())
+
+
 @needs_crd
 @pytest.mark.parametrize("overlay", NAMES)
 def test_an_overlay_is_valid(overlay: str) -> None:
@@ -41,10 +54,10 @@ def test_an_overlay_is_valid(overlay: str) -> None:
 
 @needs_crd
 def test_the_training_job_is_valid_and_runs_a_command_that_there_is() -> None:
-    kustomization, *documents = (read(TRAINING / name)[0] for name in ("kustomization.yaml", "claim.yaml", "rayjob.yaml"))
+    documents = training_documents()
     assert [fault for document in documents for fault in schema_faults(document)] == []
-    assert kustomization["resources"] == ["claim.yaml", "rayjob.yaml"]
-    _, name, *arguments = documents[1]["spec"]["entrypoint"].split()
+    (job,) = of_kind(documents, "RayJob")
+    _, name, *arguments = job["spec"]["entrypoint"].split()
     command: Any = get_command(app).commands[name]  # type: ignore[attr-defined]
     asked = command.make_context(name, arguments).params
     assert (asked["workers"], asked["settings"]) == (2, ["device=cuda", "memory=80"])
@@ -56,11 +69,19 @@ def test_kuberay_reaches_the_training_head_and_nothing_else_takes_it_for_the_ser
     choosing = set()
     for document in manifests(overlay):
         selector = document.get("spec", {}).get("podSelector") or document.get("spec", {}).get("selector") or {}
-        allowed = {key: [value] for key, value in selector.get("matchLabels", {}).items()}
-        allowed |= {each["key"]: each["values"] for each in selector.get("matchExpressions", ())}
-        if POOL in allowed and all(labels.get(key) in values for key, values in allowed.items()):
+        if POOL in allowed_labels(selector) and selects(selector, labels):
             choosing.add(document["metadata"]["name"])
     assert choosing == {"operator-to-head"}
+
+
+def test_only_training_pods_reach_the_ranks_also_where_the_service_is_not_installed() -> None:
+    (job,), (policy,) = (of_kind(training_documents(), kind) for kind in ("RayJob", "NetworkPolicy"))
+    cluster = job["spec"]["rayClusterSpec"]
+    head, worker = (group["template"]["metadata"]["labels"] for group in (cluster["headGroupSpec"], *cluster["workerGroupSpecs"]))
+    assert [selects(policy["spec"]["podSelector"], pod) for pod in (head, worker)] == [False, True]  # KubeRay must reach the head
+    (rule,) = policy["spec"]["ingress"]
+    (peer,) = rule["from"]
+    assert [selects(peer["podSelector"], pod) for pod in (head, worker, {})] == [True, True, False]
 
 
 @needs_kubectl
