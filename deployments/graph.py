@@ -14,13 +14,11 @@ Serve runs each builder in a separate process before it starts any replica. To k
 builder imports its deployment classes inside the function.
 """
 
-import os
-
 from ray import serve
 
-from aiprod_components.errors import ConfigError
 from deployments.config.defaults import DEFAULTS, DISPATCHER, FAMILY, INGRESS, MODERATOR, SHARED, default_options
 from deployments.config.settings import ApiArgs, FamilyArgs, SharedArgs
+from deployments.ray_auth import refuse_open_cluster
 from deployments.start_retries import call_with_retries
 
 
@@ -29,7 +27,7 @@ def family(args: FamilyArgs) -> serve.Application:
     from deployments.family_root import FamilyRoot
     from deployments.replica.deployed import DeployedStage
 
-    _refuse_open_cluster()  # "open": nobody has set RAY_AUTH_MODE, so anyone could connect to Ray
+    refuse_open_cluster()
     model_family = call_with_retries(args.make)  # `make` builds the Family that the args describe
     args = args.pinned()  # fix each Hugging Face name to a commit, so that all replicas load the same weights
     own_stages = args.own_stages(model_family)
@@ -42,7 +40,7 @@ def shared(args: SharedArgs) -> serve.Application:
     """Build an application whose one deployment serves several stages, of one or more families, in each of its processes."""
     from deployments.replica.deployed import DeployedSharedProcess
 
-    _refuse_open_cluster()
+    refuse_open_cluster()
     args = args.model_copy(update={"families": [each.pinned() for each in args.families]})
     return serve.deployment(name=SHARED, **DEFAULTS[SHARED])(DeployedSharedProcess).bind(args)
 
@@ -52,7 +50,7 @@ def api(args: ApiArgs) -> serve.Application:
     from deployments.api.ingress import Ingress
     from deployments.dispatcher.dispatcher import Dispatcher
 
-    _refuse_open_cluster()
+    refuse_open_cluster()
     args = args.model_copy(update={"families": [each.pinned() for each in args.families]})
     moderator = None
     if args.moderation is not None:
@@ -61,13 +59,3 @@ def api(args: ApiArgs) -> serve.Application:
         moderator = serve.deployment(name=MODERATOR, **DEFAULTS[MODERATOR])(Moderator).bind(args)
     dispatcher = serve.deployment(name=DISPATCHER, **DEFAULTS[DISPATCHER])(Dispatcher).bind(args, moderator)
     return serve.deployment(name=INGRESS, **DEFAULTS[INGRESS])(Ingress).bind(args, dispatcher)
-
-
-def _refuse_open_cluster() -> None:
-    """Raise ConfigError if Ray runs without a token merely because that is the default of `ray start`."""
-    if not os.environ.get("RAY_AUTH_MODE"):  # a builder inherits the environment of its node
-        raise ConfigError(
-            "RAY_AUTH_MODE is not set on this Ray cluster, so whoever reaches it can read all jobs and run code",
-            hint="start every node with RAY_AUTH_MODE=token and the same RAY_AUTH_TOKEN, "
-            "or with RAY_AUTH_MODE=disabled if something else keeps others out",
-        )

@@ -12,6 +12,7 @@ from tests.support.aiprod.training.awkward import tone, write
 from tests.support.aiprod.training.new_models import SIZE, real_frames
 from tests.support.cluster.network import BOOT, ROOT, Network, until
 from tests.support.cluster.nodes import NO_CLOUD, ONE_MACHINE, SMALL
+from tests.support.cluster.stores import SECRET
 from tests.support.components.models.t5 import write_mt5
 
 pytestmark = [pytest.mark.hosts, pytest.mark.timeout(1800)]
@@ -19,7 +20,8 @@ pytestmark = [pytest.mark.hosts, pytest.mark.timeout(1800)]
 ENVIRONMENT = ONE_MACHINE | {
     "RAY_ADDRESS": "head:6379",
     **dict(re.findall(r"(RAY_grpc\w+)=(\d+)", (ROOT / "docs/training/long-runs.md").read_text())),
-    "RAY_AUTH_MODE": "disabled",
+    "RAY_AUTH_MODE": "token",
+    "RAY_AUTH_TOKEN": SECRET,
     "RAY_USAGE_STATS_ENABLED": "0",
     "XDG_CACHE_HOME": "/mnt/cache",
     "HF_HUB_OFFLINE": "1",

@@ -43,7 +43,7 @@ def train_on_workers(training: Training, *, workers: int, watcher: Watcher) -> N
     """Train a run with several workers. If the run uses GPUs, each worker gets its own.
 
     The cluster is the one that RAY_ADDRESS names, or else a new one on this machine. Raises the run's own errors,
-    ConfigError if the machine has too few GPUs, and UnavailableError if workers keep failing without progress.
+    ConfigError if the cluster is open or the machine has too few GPUs, and UnavailableError if workers keep failing without progress.
     """
     try:
         from ray.train import RunConfig, ScalingConfig, TrainingFailedError
@@ -66,6 +66,8 @@ def train_on_workers(training: Training, *, workers: int, watcher: Watcher) -> N
     ):
         # On a new local cluster, the workers find each other through a file in `rendezvous_folder`.
         # Ray's own TorchConfig would open a port without authentication for that.
+        # Several hosts do use that port. A file needs flock to work between them, but a shared volume may lock on each host alone,
+        # as NFS with `nolock` does. The ranks would then overwrite each other's entries, and wait until the timeout.
         make_torch_config = TorchConfig if "RAY_ADDRESS" in os.environ else partial(LocalTorchConfig, folder=Path(rendezvous_folder))
         training.begin(watcher)
         while True:

@@ -11,6 +11,7 @@ from aiprod_components.devices.cores import usable_cores
 from aiprod_components.errors import ConfigError
 from deployments.local.cluster import make_job_config, start_ray
 from deployments.local.worker_errors import wait_for_worker
+from deployments.ray_auth import refuse_open_cluster
 
 # The command ends if workers die more often than this without making progress in between.
 MAX_WORKER_FAILURES = 3
@@ -31,12 +32,13 @@ def enter_directory(directory: Path) -> None:
 def worker_cluster(workers: int, *, uses_gpu: bool) -> Iterator[None]:
     """Connect to the cluster at RAY_ADDRESS, or start a local cluster, for the duration of the `with` block.
 
-    Raises ConfigError if the workers use GPUs and a local cluster has fewer GPUs than workers.
+    Raises ConfigError if the cluster at RAY_ADDRESS is open to anyone, or if the workers use GPUs and a local cluster has too few.
     """
     import ray
 
     with ExitStack() as stack:
         if "RAY_ADDRESS" in os.environ:
+            refuse_open_cluster()
             with _keeping_sigterm():
                 ray.init(job_config=make_job_config(), log_to_driver=False)  # workers' logs would clutter stdout
             stack.callback(ray.shutdown)
