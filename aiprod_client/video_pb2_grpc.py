@@ -339,7 +339,7 @@ class VideoServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def UploadMedia(self, request_iterator, context):
-        """Uploads a video, a sound or a picture in pieces. Requests name it in `settings`, as in {"reference_video": {"file_id": ID}}.
+        """Uploads a video, audio or an image in pieces. Requests name it in `settings`, as in {"reference_video": {"file_id": ID}}.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -29,8 +29,8 @@ class AiprodVideo(io.ComfyNode):
             inputs=[
                 io.String.Input("prompt", multiline=True),
                 io.Combo.Input("model", options=[ANY, *MODELS.names], tooltip="A model, or MODEL/PIPELINE."),
-                io.Int.Input("width", default=0, min=0, max=8192, tooltip="0: by the picture or reference, else the model's own."),
-                io.Int.Input("height", default=0, min=0, max=8192, tooltip="0: by the picture or reference, else the model's own."),
+                io.Int.Input("width", default=0, min=0, max=8192, tooltip="0: by the image or reference, else the model's own."),
+                io.Int.Input("height", default=0, min=0, max=8192, tooltip="0: by the image or reference, else the model's own."),
                 io.Int.Input("frames", default=0, min=0, max=100_000, tooltip="0: the model's own."),
                 io.Int.Input("seed", default=0, min=0, max=2**32 - 1, control_after_generate=True),
                 io.Image.Input("picture", optional=True, tooltip="The first frame."),

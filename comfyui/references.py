@@ -100,7 +100,7 @@ def _read_if_accepted(source: str | io.BytesIO) -> tuple[str, bytes] | None:
 
 def _video_stream(container: InputContainer) -> av.VideoStream:
     if not container.streams.video:
-        raise ValueError("AIPROD: the reference has no video stream; load a file with pictures in it")
+        raise ValueError("AIPROD: the reference has no video stream; load a video file")
     return container.streams.video[0]
 
 

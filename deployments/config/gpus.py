@@ -38,7 +38,7 @@ def gpus_errors(config: ServeConfig) -> Iterator[Mistake]:
                 owners_pools = [each for each in policies[owner].cards if name in each.deployments]
                 if owners_pools != [pool]:
                     way_out = f"write this entry in the policy of {owner} too, and no other with it"
-                    yield mistake(f"{at}.deployments", f"has {name}, whose own cards differ; {way_out}")
+                    yield mistake(f"{at}.deployments", f"has {name}, whose own policy has other `cards`; {way_out}")
                 yield from _deployment_errors(scaled[name], pool.deployments[name], at=name)
             if pool.deployments.keys() <= scaled.keys():
                 yield from _count_errors(pool, scaled, at=at)
@@ -51,7 +51,7 @@ def _deployment_errors(deployment: Deployment, gpus_per_replica: int, *, at: str
             reason = "which holds up a GPU that the policy moves"
             yield mistake(f"{at}.autoscaling_config.{option}", f"is {delay:g}, {reason}; set 0")
     if (gpus := deployment.needs.get("GPU", 0)) > gpus_per_replica:
-        yield mistake(at, f"takes {gpus:g} GPUs a replica, but its policy's cards count {gpus_per_replica}; raise that")
+        yield mistake(at, f"takes {gpus:g} GPUs a replica, but `cards` in its policy says {gpus_per_replica}; raise that")
 
 
 def _count_errors(gpus: GPUsArgs, scaled: Mapping[str, Deployment], *, at: str) -> Iterator[Mistake]:

@@ -49,5 +49,5 @@ class ModerationArgs(BaseModel):
     @model_validator(mode="after")
     def _check_any(self) -> Self:
         if self.text is None and self.pictures is None:
-            raise ValueError("checks nothing; give text or pictures, or leave moderation out")
+            raise ValueError("checks nothing; set `text` or `pictures`, or leave moderation out")
         return self

@@ -3,7 +3,7 @@
 #   CUDA_VISIBLE_DEVICES=0 ray start --head --num-cpus 8 --num-gpus 1 --labels aiprod-pool=small                          # the L4
 #   CUDA_VISIBLE_DEVICES=1 ray start --address 127.0.0.1:6379 --num-cpus 8 --num-gpus 1 --labels aiprod-pool=large        # the H100
 #   serve deploy examples/diffusers/l4-h100.yaml
-# Wan makes videos from pictures: given ones, or with `first_frame_model: flux` those of FLUX.1. In float8 the weights take about 15 GB of the L4 and
+# Wan makes videos from images: given ones, or with `first_frame_model: flux` those of FLUX.1. In float8 the weights take about 15 GB of the L4 and
 # 44 GB of the H100 (computed).
 
 proxy_location: HeadOnly

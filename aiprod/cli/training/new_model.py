@@ -131,7 +131,7 @@ def _show_model_plan(run: "ModelRun", *, workers: int, is_here: bool) -> dict[st
         ("model", _title(recipe)),
         ("clips", f"{trained} trained, of {format_duration(footage.seconds)} in all; {held_out} held out"),
         *(("left out", line) for line in together({clip.row.name: clip.reason for clip in footage.clips if clip.bucket is None})),
-        ("sound", f"of {heard} clips" if recipe.sound else "none"),
+        ("audio", f"of {heard} clips" if recipe.sound else "none"),
         ("text", f"{recipe.text_encoder.partition('@')[0]}; the captions have {terms} of {NUM_TERMS} terms of filming"),
         ("captions", f"in {', '.join(footage.languages) or 'no language that is recognized'}"),
         ("phases", "by their folders" if has_phase_folders(footage.folders) else "by measured motion, light and error"),

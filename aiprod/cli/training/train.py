@@ -308,7 +308,7 @@ def _show(run: "Run") -> None:
     facts = [
         ("clips", f"{len(run.used)} of {len(run.clips)}; {size_counts}"),
         *(("left out", line) for line in together({clip.row.name: clip.reason for clip in run.clips if clip.bucket is None})),
-        *([("sound", f"of {sum(clip.with_audio for clip in run.used)} of {_count(len(run.used), 'clip')}")] if recipe.sound else []),
+        *([("audio", f"of {sum(clip.with_audio for clip in run.used)} of {_count(len(run.used), 'clip')}")] if recipe.sound else []),
         ("trained", f"{trained}, for {recipe.model}"),
         *(("begins with", lora) for lora in recipe.from_lora),
         ("steps", f"{recipe.steps} with {_count(of_step, 'clip')}{for_noises}, so {seen}"),

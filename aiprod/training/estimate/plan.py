@@ -245,7 +245,7 @@ class _Planner:
         for name in reversed(list(SIZES)[: list(SIZES).index(recipe.new_model)]):
             if free._fitted(recipe.model_copy(update={"new_model": name, "size": SIZES[name].model.video})) is not None:
                 return f"begin a run with --new-model {name} at its own size{also}"
-        return "no size of model fits, so use a GPU with more memory, or device=cpu without card and memory"
+        return "no size of model fits, so use a GPU with more memory, or device=cpu without `card` and `memory`"
 
 
 def _with_parts(recipe: ModelRecipe, changes: Mapping[str, Mapping[str, Any]]) -> ModelRecipe:

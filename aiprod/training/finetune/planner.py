@@ -359,7 +359,7 @@ def _with_audio(recipe: TuningRecipe, user_settings: Mapping[str, Any], clips: S
         return recipe if "layers" in user_settings else recipe.model_copy(update={"layers": ("both",)})
     if recipe.sound and ("sound" in user_settings or AUDIO_LAYERS & set(recipe.layers)):
         raise InvalidRequestError(
-            f"{recipe.data}: no clip has audio to train; leave out sound and layers, or see why with "
+            f"{recipe.data}: no clip has audio to train; leave out `sound` and `layers`, or see why with "
             f"`aiprod data check --model {recipe.model}`",
             field="sound",
         )

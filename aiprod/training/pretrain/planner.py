@@ -322,7 +322,7 @@ def _with_footage(
 def _with_audio(recipe: ModelRecipe, footage: Footage, *, is_requested: bool) -> ModelRecipe:
     if is_requested and not footage.has_audio:
         cause = "no trained clip has audio" if recipe.sound else "the run has sound=false"
-        raise InvalidRequestError(f"sound cannot be trained: {cause}; leave sound and its parts out", field="sound")
+        raise InvalidRequestError(f"audio cannot be trained: {cause}; leave out `sound` and its parts", field="sound")
     return recipe.model_copy(update={"sound": footage.has_audio})
 
 

@@ -531,10 +531,10 @@ def _published_tables(title: str, call: Sample, *, blocks: int) -> tuple[Magnitu
     is_720p = call.video.height * call.video.width > MAX_480P_PIXELS
     names = {
         "Wan 2.1": f"wan2.1-t2v-{size}",
-        "Wan 2.1, from pictures": "wan2.1-i2v-720p" if is_720p else "wan2.1-i2v-480p",
+        "Wan 2.1, image-to-video": "wan2.1-i2v-720p" if is_720p else "wan2.1-i2v-480p",
         "Wan VACE": f"wan2.1-vace-{size}",
         "Wan 2.2 5B": "wan2.2-t2v-5b" if call.first_frame is None else "wan2.2-i2v-5b",
         "Wan 2.2 A14B": "wan2.2-t2v-a14b",
-        "Wan 2.2 A14B, from pictures": "wan2.2-i2v-a14b",
+        "Wan 2.2 A14B, image-to-video": "wan2.2-i2v-a14b",
     }
     return shipped_tables(MAGNITUDES_FOLDER / f"{names[title]}.json") if title in names else ()

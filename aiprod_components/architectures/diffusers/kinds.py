@@ -393,7 +393,7 @@ FROM_TEXT: tuple[ModelKind, ...] = (
 def _from_images(title: str, pipeline: Pipeline, **other: Any) -> ModelKind:
     """Return the row of a model that is also published for image-to-video alone, with the fields that differ."""
     kind = next(kind for kind in FROM_TEXT if kind.title == title)
-    own: Values = {"pipeline": pipeline, "title": f"{title}, from pictures", "image_pipeline": pipeline, "needs": ("image",)}
+    own: Values = {"pipeline": pipeline, "title": f"{title}, image-to-video", "image_pipeline": pipeline, "needs": ("image",)}
     return replace(kind, **{**own, **other})
 
 
@@ -411,7 +411,7 @@ KINDS = (
     ),
     replace(
         _from_images("Wan 2.2 A14B", WAN_IMAGE, **TO_LAST),
-        title="TurboWan 2.2 A14B, from pictures",
+        title="TurboWan 2.2 A14B, image-to-video",
         class_name="WanImageToVideoDmdPipeline",
         defaults={"height": 720, "width": 1280},
         settings={**TURBO_STEPS, "sigmas": (0.99502, *TURBO_LEVELS)},

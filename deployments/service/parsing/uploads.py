@@ -201,7 +201,7 @@ MEDIA: dict[str, dict[str, Any]] = {
         "reference_strength": Annotated[Strength, Field(1.0, description="How closely to follow the video; 1 is closest.")],
     },
     "sound": {"sound": _medium(AudioReference, "audio/wav", "Audio to make the video for.")},
-    "last_frame": {"last_frame": _medium(ImageReference, "image/png", "Picture to use as the last frame.")},
+    "last_frame": {"last_frame": _medium(ImageReference, "image/png", "Image to use as the last frame.")},
     "reference_images": _references("reference_images", SentImage, "Images of people or things that the video shows."),
     "reference_videos": _references("reference_videos", SentFootage, "Videos whose subjects, motion or audio the video takes up."),
     "reference_sounds": _references("reference_sounds", SentAudio, "Voices or music that the video's audio takes up."),

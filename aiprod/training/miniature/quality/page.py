@@ -131,7 +131,7 @@ Videos of {frames} frames in three chunks: the change between frames at the two 
 | {clips} | {joins_within_range:.1%} | {step_at_joins:.2f} |""",
     "audio_vae": """## Audio VAE (goal: SSIM ≥ 0.95)
 
-| sounds | SSIM of their log-mel spectrograms |
+| audio clips | SSIM of their log-mel spectrograms |
 | --- | --- |
 | {clips} | {mel_ssim:.4f} |""",
     "sound": """## Audio in time (goal: ≥ 90 % of bounces within a frame)

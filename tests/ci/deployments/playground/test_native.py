@@ -12,7 +12,7 @@ from deployments.service.parsing.request_reader import RequestReader
 from tests.support.deployments.playground.actions import ask_for, choose, expect, fill, play
 from tests.support.deployments.playground.fixtures import Open, drawing_server, picture
 
-MODELS = {"wan": "Wan 2.1", "wan-i2v": "Wan 2.1, from pictures", "flux": "FLUX.1 schnell", "vace": "Wan VACE"}
+MODELS = {"wan": "Wan 2.1", "wan-i2v": "Wan 2.1, image-to-video", "flux": "FLUX.1 schnell", "vace": "Wan VACE"}
 SMALL = {"num_inference_steps": 2, "seconds": 0.3}  # a shorter one is a still
 
 

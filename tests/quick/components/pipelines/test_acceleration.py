@@ -31,9 +31,9 @@ PUBLISHED = [
     ("Wan 2.2 5B", None, PICTURE, *["cccccccccc--c--c--c--c--c--c--c--c--c-c-c-c-c-ccc-"] * 2),
     ("Wan 2.2 5B", None, {}, "ccccccc--c--c--c--c--c--c-c-c-c-c", "cccccc--c--c--c--c--c--c-c-c-c-c-"),
     ("Wan 2.2 A14B", 0.875, {}, *["cccccccccc--c--c--c--c--c-cccccc-c-c-ccc"] * 2),
-    ("Wan 2.2 A14B, from pictures", 0.9, PICTURE, "cccccccccccccccccc--c--c--c-c-c-c-cccccc", "ccccccccccccccccc--c--c--c--c-c-c-cccccc"),
+    ("Wan 2.2 A14B, image-to-video", 0.9, PICTURE, "cccccccccccccccccc--c--c--c-c-c-c-cccccc", "ccccccccccccccccc--c--c--c--c-c-c-cccccc"),
     ("Wan 2.1", None, {}, *["cccccccccc--c--c--c--c--c--c--c--c--c--c--c-c-c-cc"] * 2),
-    ("Wan 2.1, from pictures", None, PICTURE, *["cccccccc--c--c--c--c--c--c--c--c--c-c-c-"] * 2),
+    ("Wan 2.1, image-to-video", None, PICTURE, *["cccccccc--c--c--c--c--c--c--c--c--c-c-c-"] * 2),
     ("Wan VACE", None, {}, *["cccccccccc---c---c---c--c--c--c--c-c-c-c-ccccccccc"] * 2),
 ]
 
