@@ -18,16 +18,23 @@ from python_calamine import CalamineError, CalamineSheet, CalamineWorkbook, Cell
 # Exit codes.
 UNREADABLE = 3  # the file is not a readable workbook; the output says why
 TOO_LARGE = 4  # reading the workbook exceeds the memory limit
-FORMULA_ERROR = 5  # a formula has an error as its value, such as #DIV/0!; the output has the sheet, the cell and the error
+FORMULA_ERROR = 5  # a formula has an error as its value, such as #DIV/0!; the output says where, and which
 # Matches the XML of a cell with a formula but no computed value, as openpyxl and pandas save it.
 # Cells of type "str" are excluded: Excel saves that type for a formula whose computed value is empty.
 FORMULA_WITHOUT_VALUE = re.compile(rb'<c (?![^>]*t="str")[^>]*><f\b[^>]*>[^<]*</f>(<v ?/>|<v></v>|</c>)')
+# Matches the XML of an .ods formula that shows an error and has 0 or "" as its value. calamine reads that value, unless the cell is
+# a text with LibreOffice's mark for errors. #N/A stands for a missing value, so it matters only as 0.
+UNMARKED_ERROR = re.compile(
+    rb"<table:table-cell (?=[^>]*table:formula=)"
+    rb'(?:(?=[^>]*office:value="0")|(?=[^>]*office:string-value="")(?![^>]*calcext:value-type="error")(?![^>]*>\s*<text:p>#N/A))'
+    rb"[^>]*>\s*<text:p>(#[^<\s]{1,30}[!?]|#N/A|Err:\d+)</text:p>"
+)
 CHUNK_BYTES = 1 << 20  # how much of a sheet's XML is read at a time
 MAX_EXACT_INTEGER = 2**53 - 1  # above it, several integers share one float
 
 
 class _FormulaError(Exception):
-    """A cell has an error as its value. The args are the sheet's name, the cell's name and the error."""
+    """A cell has an error as its value. The args are the sheet's name and the cell's name, if known, and the error."""
 
 
 def main(path: str, memory_bytes: str) -> int:
@@ -41,7 +48,10 @@ def main(path: str, memory_bytes: str) -> int:
             tables = (each for each in book.sheets_metadata if each.typ == SheetTypeEnum.WorkSheet)
             visible = (each.name for each in tables if each.visible == SheetVisibleEnum.Visible)
             sheets = {name: _filled_rows(book.get_sheet_by_name(name)) for name in visible}
-        sys.stdout.write(json.dumps([sheets, _has_formula_without_value(path)]))
+        if found := _search_xml(path, "content.xml", UNMARKED_ERROR):
+            raise _FormulaError(None, None, found[1].decode(errors="replace"))
+        has_formula_without_value = _search_xml(path, "xl/worksheets/", FORMULA_WITHOUT_VALUE) is not None
+        sys.stdout.write(json.dumps([sheets, has_formula_without_value]))
     except _FormulaError as error:
         json.dump(error.args, sys.stdout)
         return FORMULA_ERROR
@@ -86,19 +96,19 @@ def _as_text(cell: object) -> str:
     return str(int(cell) if isinstance(cell, float) and cell.is_integer() else cell).strip()
 
 
-def _has_formula_without_value(path: str) -> bool:
-    """Search the XML of an .xlsx file's sheets for a formula that was never calculated, which calamine does not report."""
+def _search_xml(path: str, prefix: str, pattern: re.Pattern[bytes]) -> re.Match[bytes] | None:
+    """Return the first match in the zipped files whose names begin with `prefix`, for what calamine does not report."""
     if not is_zipfile(path):
-        return False
+        return None
     with ZipFile(path) as archive:
-        for name in (name for name in archive.namelist() if name.startswith("xl/worksheets/")):
+        for name in (name for name in archive.namelist() if name.startswith(prefix)):
             with archive.open(name) as sheet:
                 last = b""
                 while chunk := sheet.read(CHUNK_BYTES):
-                    if FORMULA_WITHOUT_VALUE.search(last + chunk):
-                        return True
+                    if found := pattern.search(last + chunk):
+                        return found
                     last = chunk
-    return False
+    return None
 
 
 if __name__ == "__main__":

@@ -31,8 +31,8 @@ def read_workbook(path: Path, say: Callable[[str], object]) -> dict[str, Sheet]:
         raise InvalidRequestError(message, field="file")
     if child.returncode == workbook_process.FORMULA_ERROR:
         sheet, cell, error = json.loads(child.stdout)
-        problem = f"{path}, sheet {shown(sheet)}: cell {cell} has the formula error {error}"
-        raise InvalidRequestError(f"{problem}; correct or clear that cell", field="file")
+        place = f"{path}, sheet {shown(sheet)}: cell {cell}" if cell else f"{path}: a cell"
+        raise InvalidRequestError(f"{place} has the formula error {error}; correct or clear that cell", field="file")
     if child.returncode == workbook_process.TOO_LARGE or child.returncode < 0:  # calamine aborts when memory runs out
         problem = f"is damaged, or has a cell so far from the others that it needs over {max_bytes // 10**6} MB"
         raise InvalidRequestError(f"{path} {problem}; copy the rows into a new workbook, or save them as CSV", field="file")

@@ -307,3 +307,23 @@ def test_a_row_whose_image_is_an_error_does_not_become_a_video_without_it(kind, 
 def test_a_missing_value_and_an_error_in_a_hidden_sheet_change_nothing(kind, tmp_path):
     sheets = {"Hidden": {(0, 0): Failed("#REF!", 0x17)}, "Shots": SHOTS | {(2, 4): "Seed", (4, 4): Failed("#N/A", 0x2A)}}
     assert rows_of(WRITERS[kind](tmp_path / f"a.{kind}", sheets)) == [ROW]
+
+
+AS_ZERO = 'office:value-type="float" office:value="0"'
+AS_EMPTY = 'office:value-type="string" office:string-value=""'
+
+
+def ods_with_formula(path, value, text):
+    cell = f'<table:table-cell table:formula="of:=[.B1]" {value}><text:p>{text}</text:p></table:table-cell>'
+    return write_ods(path, {"A": f"<table:table-row>{cell}</table:table-row>"})
+
+
+@pytest.mark.parametrize(("value", "error"), [(AS_EMPTY, "#REF!"), (AS_EMPTY, "Err:502"), (AS_ZERO, "#BEZUG!"), (AS_ZERO, "#N/A")])
+def test_an_ods_error_without_libreoffices_mark_is_not_read_as_empty_or_zero(value, error, tmp_path):
+    with pytest.raises(InvalidRequestError, match=f"formula error {error}"):
+        read_workbook(ods_with_formula(tmp_path / "a.ods", value, error), pytest.fail)
+
+
+@pytest.mark.parametrize(("value", "text", "rows"), [(AS_EMPTY, "#N/A", []), (AS_ZERO, "0", [(1, {1: "0"})])])
+def test_an_ods_formula_may_give_zero_or_a_missing_value(value, text, rows, tmp_path):
+    assert read_workbook(ods_with_formula(tmp_path / "a.ods", value, text), pytest.fail) == {"A": rows}
