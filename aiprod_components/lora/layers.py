@@ -1,7 +1,8 @@
 """Map the layer names in a LoRA file to the network's own names, for every model family and training tool.
 
-Names are compared word by word, from the end. So neither separators nor prefixes matter. For example, both
-`lora_unet_blocks_0_attn_q` and `diffusion_model.blocks.0.attn.q` match the network's layer `blocks.0.attn.q`.
+Names are compared word by word, from the end, so separators do not matter. The words before the layer's name are
+its prefix. For example, both `lora_unet_blocks_0_attn_q` and `diffusion_model.blocks.0.attn.q` match the network's
+layer `blocks.0.attn.q`. If a file has layers of several networks, the prefixes tell them apart.
 """
 
 import re
@@ -19,7 +20,7 @@ WORD = re.compile(r"([._/]*)([^._/]+)")  # matches a word of a name, and capture
 WRAPPER = re.compile(r"(?<![^._])(orig_mod|(checkpoint|fsdp)_wrapped_module|module|base_layer)(?![^._])")
 # A name that begins like this has underscores in place of all dots, so nothing marks where its prefix ends.
 FLATTENED_PREFIXES = ("lora_", "lycoris_")
-# A file can have layers of several networks, which their prefixes tell apart. The comparison ignores these common words:
+# These words in a prefix do not tell networks apart, so they are ignored when prefixes are compared:
 # the prefixes `transformer.` and `diffusion_model.` mean the same network, even within one file.
 COMMON_PREFIX_WORDS = {"base", "model", "diffusion", "transformer", "pipe", "dit", "unet", "lora", "lycoris"}
 # Words that belong to the layer's name, not to the prefix: `vace_blocks` are not `blocks`.
