@@ -21,7 +21,7 @@ class ClassSlo:
 
     def violations(self, rows: Sequence[Row]) -> list[str]:
         chosen = [row for row in rows if self.class_name in (None, row["class"])]
-        latency = {quantile: latency_at(chosen, quantile) for quantile in self.slo.latency}
+        latency = {quantile: latency_at(chosen, quantile) for quantile in self.slo.max_seconds}
         failed = sum(row["status"] == "failed" for row in chosen) / max(len(chosen), 1)
         prefix = "" if self.class_name is None else f"{self.class_name}: "
         return [prefix + fault for fault in self.slo.violations(latency, errors=failed)]

@@ -23,7 +23,7 @@ from aiprod.capacity.simulation.scenario import Scenario
 from aiprod.capacity.simulation.simulator import simulate
 from aiprod.capacity.time_fit import Sample, fit_line, stage_time
 from aiprod.capacity.timing.times import Contention, Hop, Overhead, StageTime, Times
-from aiprod.capacity.traffic import Columns, Traffic
+from aiprod.capacity.traffic import ArrivalColumns, Traffic
 from aiprod_components.calls.checks import MODERATOR
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.user_files import write_file
@@ -32,7 +32,7 @@ from deployments.jobs.work import Graph, Task, graph_of
 from deployments.service.parsing.body import Body
 from deployments.service.parsing.request_reader import RequestReader
 
-COMPLETED = "completed"  # the status of a finished video in the API
+COMPLETED_STATUS = "completed"  # of a finished video in the API
 # Only the total of a job's overhead is measured. The simulation splits that total by the two fractions below.
 # The rest of the total is the time from the job's end until the client learns of it.
 BEFORE_CLAIM_FRACTION = 0.25  # the time until a dispatcher can claim the job
@@ -75,24 +75,21 @@ class LoadTest(BaseModel):
 
 @dataclass(frozen=True)
 class Calibration:
-    """Holds the measured times, and how many videos were `used` for them or `skipped`."""
+    """Holds the measured times, and how many videos they come from."""
 
     times: Times
-    used: int
-    skipped: int
+    used_videos: int
+    skipped_videos: int
 
 
 @dataclass(frozen=True)
 class FinishedVideo:
-    """Holds a finished video's planned steps (`graph`) and their timings.
-
-    Its arrival and latency are seconds, or NaN if unknown.
-    """
+    """Holds a finished video's planned steps (`graph`) and their timings. An unknown arrival or latency is NaN."""
 
     graph: Graph
     receipts: Sequence[Receipt]
-    at: float = float("nan")
-    latency: float = float("nan")
+    arrived_at: float = float("nan")
+    latency_seconds: float = float("nan")
 
     @property
     def calls(self) -> list[tuple[Task, Receipt]]:
@@ -106,13 +103,13 @@ class FinishedVideo:
         return [Sample(task.input_bytes / 1e6, receipt.queued_seconds) for task, receipt in self.calls]
 
     @property
-    def unaccounted(self) -> float:
+    def unaccounted_seconds(self) -> float:
         """The seconds of its latency that neither steps nor hops explain."""
         seconds = {receipt.step: receipt.queued_seconds + receipt.run_seconds + receipt.host_seconds for receipt in self.receipts}
         ends: list[float] = []
         for task in self.graph.tasks:
             ends.append(max((ends[source] for source in task.inputs), default=0.0) + seconds.get(task.step, 0.0))
-        return max(self.latency - max(ends), 0.0)
+        return max(self.latency_seconds - max(ends), 0.0)
 
 
 def calibrate_from_jobs(jobs: Sequence[Mapping[str, Any]], served: ServedConfig, *, source: str) -> Calibration:
@@ -138,7 +135,7 @@ def _has_audio(job: Mapping[str, Any]) -> bool:
 
 
 def _read_job(job: Mapping[str, Any], reader: RequestReader) -> FinishedVideo | None:
-    if job.get("status") != COMPLETED or not job.get("stages"):
+    if job.get("status") != COMPLETED_STATUS or not job.get("stages"):
         return None
     body = {name: job[name] for name in ("model", "pipeline", "prompt", "size", "num_frames", "fps", "seed") if job.get(name) is not None}
     try:
@@ -164,13 +161,15 @@ def calibrate_from_result(
         field, message = describe_validation_error(result, error.errors()[0], LoadTest)
         raise InvalidRequestError(f"result: {message}; name a load test's JSON", field=field) from error
     made = list(_finished(rows, traffic, served, stages_of=stages_of))
-    scenario = Scenario(traffic, served.families, Times(source="none", stages={}), pools, served.slots, served.limits)
+    scenario = Scenario(traffic, served.families, Times(source="none", stages={}), pools, served.job_slots, served.limits)
     spans = [(row.at, row.at + row.latency) for row in rows]
-    alone = [each for each in made if sum(start < each.at + each.latency and end > each.at for start, end in spans) == 1]
-    base = alone if scenario.is_shared else made
+    alone = [
+        each for each in made if sum(start < each.arrived_at + each.latency_seconds and end > each.arrived_at for start, end in spans) == 1
+    ]
+    base = alone if scenario.shares_cores else made
     known = {(task.family, task.stage) for each in base for task, _ in each.calls}
     if lacking := [deployment for deployment in scenario.deployments if deployment not in known]:
-        needed = "ran alone" if scenario.is_shared else "finished"
+        needed = "ran alone" if scenario.shares_cores else "finished"
         raise InvalidRequestError(
             f"result: no video that used {'.'.join(lacking[0])} {needed}; calibrate with a traffic that begins with single requests, "
             "such as examples/capacity/miniature/calibration.yaml",
@@ -178,7 +177,7 @@ def calibrate_from_result(
         )
     source = f"{len(base)} of {len(rows)} requests of {traffic.name}"
     times = Times(source=source, stages=_stage_times(base), hop=_hop_of(alone), overhead=_overhead_of(alone))
-    if scenario.is_shared:
+    if scenario.shares_cores:
         times = times.model_copy(update={"contention": _contention(replace(scenario, times=times), rows, made)})
     return Calibration(times, len(made), len(rows) - len(made))
 
@@ -193,7 +192,7 @@ def _finished(
         if (graph := graphs.get(row.class_name)) is None:
             known = f"the traffic, which has {', '.join(graphs)}; name the traffic of this load test"
             raise InvalidRequestError(f"result: class {row.class_name!r} is not in {known}", field=f"{at}.class")
-        if row.status != COMPLETED:
+        if row.status != COMPLETED_STATUS:
             continue
         if not row.stages and row.id is None:
             raise InvalidRequestError(f"result: {at} has neither stages nor the id of its video; name a load test's JSON", field=at)
@@ -233,7 +232,7 @@ def _hop_of(alone: Sequence[FinishedVideo]) -> Hop:
 def _overhead_of(alone: Sequence[FinishedVideo]) -> Overhead:
     if not alone:
         return Overhead()
-    unaccounted = float(np.median([each.unaccounted for each in alone]))
+    unaccounted = float(np.median([each.unaccounted_seconds for each in alone]))
     fractions = {"before": BEFORE_CLAIM_FRACTION, "held": IN_SLOT_FRACTION, "after": 1 - BEFORE_CLAIM_FRACTION - IN_SLOT_FRACTION}
     return Overhead(**{name: round(fraction * unaccounted, 4) for name, fraction in fractions.items()})
 
@@ -245,8 +244,8 @@ def _contention(scenario: Scenario, rows: Sequence[Row], made: Sequence[Finished
     columns = _columns_of(rows, scenario.traffic)
 
     def busy(exponent: float) -> float:
-        machines = tuple(replace(machine, exponent=exponent) for machine in model.machines)
-        return float(simulate(replace(model, machines=machines), columns).busy.sum())
+        machines = tuple(replace(machine, contention_exponent=exponent) for machine in model.machines)
+        return float(simulate(replace(model, machines=machines), columns).busy_seconds.sum())
 
     low, high = 0.0, MAX_EXPONENT
     if busy(high) < MIN_SLOWDOWN * busy(low):
@@ -257,14 +256,14 @@ def _contention(scenario: Scenario, rows: Sequence[Row], made: Sequence[Finished
     return Contention(exponent=round((low + high) / 2, 3))
 
 
-def _columns_of(rows: Sequence[Row], traffic: Traffic) -> Columns:
+def _columns_of(rows: Sequence[Row], traffic: Traffic) -> ArrivalColumns:
     """Return the arrivals of a load test. Requests that did not complete count as cancelled when they ended."""
     names = [each.name for each in traffic.classes]
     ordered = sorted(rows, key=lambda row: row.at)
-    return Columns(
+    return ArrivalColumns(
         np.array([row.at for row in ordered]),
         np.array([names.index(row.class_name) for row in ordered], dtype=np.int64),
-        np.array([np.inf if row.status == COMPLETED else row.at + row.latency for row in ordered]),
+        np.array([np.inf if row.status == COMPLETED_STATUS else row.at + row.latency for row in ordered]),
     )
 
 

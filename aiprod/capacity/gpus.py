@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 
 from aiprod.capacity.timing.measured_gpu import MeasuredGPU, Precision, is_report, read_report
-from aiprod.capacity.timing.speeds import COPY_SPEED, DEFAULT_BACKEND, Generation, Speeds, speeds_of_sheet
+from aiprod.capacity.timing.speeds import COPY_BYTES_PER_SECOND, DEFAULT_BACKEND, Generation, Speeds, speeds_of_sheet
 from aiprod_components.devices.vae_memory import ALLOCATOR_OVERHEAD, CUDA_CONTEXT_GB, exchange_bytes
 from aiprod_components.errors import InvalidRequestError
 
@@ -55,13 +55,13 @@ class GPUKind:
         same_speed = [each for each in GPUS if (each.tflops, each.bandwidth) == (self.tflops, self.bandwidth)]
         return min(same_speed or GPUS, key=lambda each: abs(each.memory_gb - self.memory_gb)).name
 
-    def fits(self, peak: float, *, processes: int = 1) -> bool:
-        """Return whether this many processes fit on the GPU, if together they need `peak` bytes."""
-        return peak * ALLOCATOR_OVERHEAD / 1e9 + processes * CUDA_CONTEXT_GB <= self.memory_gb
+    def fits(self, peak_bytes: float, *, processes: int = 1) -> bool:
+        """Return whether this many processes fit on the GPU, if together they need `peak_bytes`."""
+        return peak_bytes * ALLOCATOR_OVERHEAD / 1e9 + processes * CUDA_CONTEXT_GB <= self.memory_gb
 
-    def exchange_bytes(self, groups: Iterable[int]) -> float:
+    def exchange_bytes(self, group_sizes: Iterable[int]) -> float:
         """Return the bytes of NCCL's buffers on a rank that computes in groups of these sizes."""
-        return sum(exchange_bytes(size, has_nvlink=self.nvlink is not None) for size in groups)
+        return sum(exchange_bytes(size, has_nvlink=self.nvlink is not None) for size in group_sizes)
 
     @cached_property
     def speeds(self) -> Speeds | None:
@@ -71,18 +71,20 @@ class GPUKind:
         if self.tflops is None or self.bandwidth is None or self.generation is None:
             return None
         sheet: dict[Precision, float | None] = {"16 bits": self.tflops, "tf32": self.tf32, "float32": self.float32, "float8": self.float8}
-        peaks: dict[Precision, float] = {numbers: peak for numbers, peak in sheet.items() if peak}
+        peaks: dict[Precision, float] = {precision: peak for precision, peak in sheet.items() if peak}
         return speeds_of_sheet(peaks, bandwidth=self.bandwidth, sustained=self.sustained, generation=self.generation)
 
-    def seconds(self, *, flops: float, moved: float, numbers: Precision = "16 bits") -> float:
+    def seconds(self, *, flops: float, moved_bytes: float, precision: Precision = "16 bits") -> float:
         """Return how long a kernel with these FLOPs and moved bytes takes, or nan if the GPU's speed is unknown."""
         if self.speeds is None:
             return float("nan")
-        return self.speeds.on_gpu("product" if flops else "memory", flops=flops, moved=moved, numbers=numbers, backend=DEFAULT_BACKEND)
+        return self.speeds.kernel_seconds(
+            "product" if flops else "memory", flops=flops, moved_bytes=moved_bytes, precision=precision, backend=DEFAULT_BACKEND
+        )
 
-    def copy_seconds(self, size: float) -> float:
+    def copy_seconds(self, nbytes: float) -> float:
         """Return how long this many bytes take from RAM to the GPU."""
-        return size / (COPY_SPEED if self.speeds is None else 1e9 * self.speeds.copy_speed)
+        return nbytes / (COPY_BYTES_PER_SECOND if self.speeds is None else 1e9 * self.speeds.copy_gb_per_second)
 
 
 # Sorted by memory, as CUDA reports it, rounded down. A lookup by advertised size returns the first GPU that has it.

@@ -17,7 +17,7 @@ from aiprod.capacity.simulation.model import UNLIMITED, Model, Outcome
 from aiprod.capacity.simulation.scenario import Scenario, work_of
 from aiprod.capacity.simulation.simulator import simulate
 from aiprod.capacity.slo import Slo
-from aiprod.capacity.traffic import Columns
+from aiprod.capacity.traffic import ArrivalColumns
 from aiprod_components.errors import InvalidRequestError, with_hint
 
 # For speed, the search simulates only the busiest stretch of this many requests. Its result is checked with all requests.
@@ -49,8 +49,8 @@ class Verdict:
 class BreakingPoint:
     """Says at how much more traffic the SLO breaks, and why."""
 
-    factor: float | None  # the multiple of the traffic at which it breaks; None if it holds up to `tried`
-    tried: float  # equal to `factor` if the SLO breaks, else the largest multiple that was tried
+    traffic_factor: float | None  # the multiple of the traffic at which it breaks; None if it never did
+    max_tried_factor: float  # equal to `traffic_factor` if the SLO breaks
     bottleneck: str = ""  # the stage that limits the throughput at that traffic
     violations: tuple[str, ...] = ()
 
@@ -60,10 +60,10 @@ class MonolithPlan:
     """Holds the plan for monoliths, which is compared with the plan for separate stages."""
 
     kind: Monolith  # the GPU on which a monolith runs, and its price
-    memory_gb: float  # the size of all stages' weights together
+    weights_gb: float  # of all stages together
     replicas: int = 0
     verdict: Verdict | None = None
-    cannot: str | None = None  # the reason, if monoliths are impossible
+    impossible_reason: str | None = None
 
     @property
     def cost_per_hour(self) -> float:
@@ -78,11 +78,11 @@ class Plan:
     slo: Slo
     replicas: tuple[int, ...]
     verdict: Verdict
-    breaks: BreakingPoint
+    breaking_point: BreakingPoint
     monolith: MonolithPlan | None
 
     @property
-    def by_stage(self) -> dict[str, int]:
+    def replicas_by_stage(self) -> dict[str, int]:
         """Replicas of each stage, of all families together, since they share pools."""
         counts: dict[str, int] = {}
         for (_, stage), count in zip(self.scenario.deployments, self.replicas, strict=True):
@@ -91,7 +91,7 @@ class Plan:
 
     @property
     def cost_per_hour(self) -> float:
-        return hourly_cost(self.scenario.pools.pools, self.by_stage)
+        return hourly_cost(self.scenario.pools.pools, self.replicas_by_stage)
 
     def cost_per_1000(self, cost_per_hour: float) -> float:
         """Return the cost of 1,000 videos, when the hardware is paid for as long as the traffic lasts."""
@@ -118,19 +118,19 @@ def make_plan(scenario: Scenario, slo: Slo) -> Plan:
 
 @dataclass(frozen=True)
 class Search:
-    """Searches for the fewest replicas that meet an SLO, for the arrivals of this many seconds; `max_replicas` caps each stage's."""
+    """Searches for the fewest replicas of each stage that meet an SLO for the arrivals in `columns`."""
 
     model: Model
     slo: Slo
-    columns: Columns
-    seconds: float
+    columns: ArrivalColumns
+    traffic_seconds: float
     max_replicas: Sequence[int]
     _verdicts: dict[tuple[tuple[int, ...], bool], Verdict] = field(default_factory=dict[tuple[tuple[int, ...], bool], Verdict], init=False)
 
     @cached_property
     def loads(self) -> list[float]:
         """The seconds of work per second for each stage."""
-        return [work / self.seconds for work in work_of(self.model, self.columns)]
+        return [work / self.traffic_seconds for work in work_of(self.model, self.columns)]
 
     @cached_property
     def min_replicas(self) -> tuple[int, ...]:
@@ -138,21 +138,21 @@ class Search:
         return tuple(min(fewest_replicas(load), maximum) for load, maximum in zip(self.loads, self.max_replicas, strict=True))
 
     @cached_property
-    def part(self) -> Columns:
+    def searched_arrivals(self) -> ArrivalColumns:
         """The densest part of the arrivals, or all of them when that part would break the SLO even without waiting."""
         part = densest_part(self.columns)
         return self.columns if part is self.columns or self._errors_without_waiting(part) else part
 
-    def judge(self, replicas: Sequence[int], columns: Columns | None = None) -> Verdict:
-        """Judge replicas by simulating all arrivals, or their `part`. Utilisation always counts all of them."""
+    def judge(self, replicas: Sequence[int], columns: ArrivalColumns | None = None) -> Verdict:
+        """Judge replicas by simulating all arrivals, or only `searched_arrivals`. Utilisation always counts all of them."""
         columns = self.columns if columns is None else columns
         if (key := (tuple(replicas), columns is self.columns)) not in self._verdicts:
             self._verdicts[key] = self._judge(self.model.with_replicas(tuple(replicas)), columns)
         return self._verdicts[key]
 
-    def _judge(self, model: Model, columns: Columns) -> Verdict:
+    def _judge(self, model: Model, columns: ArrivalColumns) -> Verdict:
         outcome = simulate(model, columns)
-        late = self.slo.violations(outcome.quantiles(self.slo.latency))
+        late = self.slo.violations(outcome.quantiles(self.slo.max_seconds))
         full = _overfull(model, self.loads)
         overloads = [f"{model.queues[index].name} has {load:.1%} of the work that it can do" for index, load in full.items()]
         worst = max(full, key=full.__getitem__) if full else None
@@ -160,14 +160,14 @@ class Search:
 
     def _longest_wait(self, outcome: Outcome) -> str:
         """Return the stage where late jobs waited longest."""
-        late = outcome.late(self._limit)
-        waits = outcome.waited[:, late].sum(axis=1)
+        late = outcome.late(self._limit_seconds)
+        waits = outcome.queue_wait_seconds[:, late].sum(axis=1)
         worst = int(np.argmax(waits))
-        return SLOTS_BOTTLENECK if outcome.for_slot[late].sum() > waits[worst] else self.model.queues[worst].name
+        return SLOTS_BOTTLENECK if outcome.slot_wait_seconds[late].sum() > waits[worst] else self.model.queues[worst].name
 
     @property
-    def _limit(self) -> float:
-        return min(self.slo.latency.values())
+    def _limit_seconds(self) -> float:
+        return min(self.slo.max_seconds.values())
 
     def fewest(self, prices: Sequence[float]) -> tuple[int, ...]:
         """Find the fewest replicas; with shared cores that cannot meet the SLO, the best ones.
@@ -179,21 +179,23 @@ class Search:
             reason = f"{late[0]} even if no video waits for another, so more replicas do not help"
             hint = f"allow more time, or make {longest} faster, which has most of the work"
             raise InvalidRequestError.about("slo", reason, hint=hint, separator=": ")
-        found = self._remove_replicas(self._add_replicas(self.min_replicas, self.part), self.min_replicas, self.part, prices)
+        found = self._remove_replicas(
+            self._add_replicas(self.min_replicas, self.searched_arrivals), self.min_replicas, self.searched_arrivals, prices
+        )
         # Outside the densest part, other stages may need more replicas.
-        enough = found if len(self.part) == len(self.columns) else self._add_replicas(found, self.columns)
+        enough = found if len(self.searched_arrivals) == len(self.columns) else self._add_replicas(found, self.columns)
         return found if enough == found else self._remove_replicas(enough, found, self.columns, prices)
 
-    def _errors_without_waiting(self, columns: Columns) -> list[str]:
+    def _errors_without_waiting(self, columns: ArrivalColumns) -> list[str]:
         """Return the SLO violations that remain when no job waits for another."""
-        queues = tuple(replace(queue, machine=None) for queue in self.model.queues)
-        outcome = simulate(replace(self.model, machines=(), queues=queues, slots=UNLIMITED), columns)
-        return self.slo.violations(outcome.quantiles(self.slo.latency))
+        queues = tuple(replace(queue, machine_index=None) for queue in self.model.queues)
+        outcome = simulate(replace(self.model, machines=(), queues=queues, job_slots=UNLIMITED), columns)
+        return self.slo.violations(outcome.quantiles(self.slo.max_seconds))
 
-    def _add_replicas(self, replicas: tuple[int, ...], columns: Columns) -> tuple[int, ...]:
+    def _add_replicas(self, replicas: tuple[int, ...], columns: ArrivalColumns) -> tuple[int, ...]:
         while not (verdict := self.judge(replicas, columns)).holds:
             outcome = verdict.outcome
-            waits = outcome.waited[:, outcome.late(self._limit)].sum(axis=1)
+            waits = outcome.queue_wait_seconds[:, outcome.late(self._limit_seconds)].sum(axis=1)
             growable = [index for index, maximum in enumerate(self.max_replicas) if replicas[index] < maximum]
             if not growable or not waits[growable].any():
                 break
@@ -203,11 +205,11 @@ class Search:
         return replicas
 
     def _remove_replicas(
-        self, replicas: tuple[int, ...], minimum: tuple[int, ...], columns: Columns, prices: Sequence[float]
+        self, replicas: tuple[int, ...], minimum: tuple[int, ...], columns: ArrivalColumns, prices: Sequence[float]
     ) -> tuple[int, ...]:
         """Remove replicas, from the most expensive stage on, until one less anywhere would break the SLO."""
         if not (verdict := self.judge(replicas, columns)).holds:  # more than the fewest only where they lower the latency
-            tightest = min(self.slo.latency)
+            tightest = min(self.slo.max_seconds)
             few = self.judge(minimum, columns).outcome.quantile(tightest)
             return replicas if verdict.outcome.quantile(tightest) < few * 0.99 else minimum
         before: tuple[int, ...] = ()
@@ -239,7 +241,7 @@ def find_break(scenario: Scenario, search: Search, replicas: Sequence[int]) -> B
 
     def judge(factor: float) -> Verdict:
         denser = search if factor == 1 else replace(search, columns=scenario.traffic.scaled(factor).columns())
-        return denser.judge(replicas, denser.part)
+        return denser.judge(replicas, denser.searched_arrivals)
 
     holding = 1.0
     broken = None
@@ -261,28 +263,28 @@ def find_break(scenario: Scenario, search: Search, replicas: Sequence[int]) -> B
     return BreakingPoint(factor, factor, verdict.bottleneck, verdict.violations)
 
 
-def _monolith(scenario: Scenario, slo: Slo, kind: Monolith, columns: Columns) -> MonolithPlan:
+def _monolith(scenario: Scenario, slo: Slo, kind: Monolith, columns: ArrivalColumns) -> MonolithPlan:
     memory = scenario.memory_gb
     if kind.memory_gb is not None and memory > kind.memory_gb:
         reason = f"the weights of all stages are {memory:g} GB, and one {kind.accelerator} has {kind.memory_gb:g}"
-        return MonolithPlan(kind, memory, cannot=reason)
+        return MonolithPlan(kind, memory, impossible_reason=reason)
     search = Search(scenario.monolith(kind), slo, columns, scenario.traffic.seconds, max_replicas=[UNLIMITED_REPLICAS])
     try:
         replicas = search.fewest([kind.price_per_hour])
     except InvalidRequestError as error:
-        return MonolithPlan(kind, memory, cannot=with_hint(error.predicate, error.hint))
+        return MonolithPlan(kind, memory, impossible_reason=with_hint(error.predicate, error.hint))
     return MonolithPlan(kind, memory, replicas[0], search.judge(replicas))
 
 
-def densest_part(columns: Columns) -> Columns:
+def densest_part(columns: ArrivalColumns) -> ArrivalColumns:
     """Return the densest `SEARCH_ARRIVALS` arrivals, which are few enough to simulate repeatedly."""
     if len(columns) <= SEARCH_ARRIVALS:
         return columns
-    spans = columns.at[SEARCH_ARRIVALS:] - columns.at[:-SEARCH_ARRIVALS]
+    spans = columns.arrived_at[SEARCH_ARRIVALS:] - columns.arrived_at[:-SEARCH_ARRIVALS]
     begin = int(np.argmin(spans))
     part = slice(begin, begin + SEARCH_ARRIVALS)
-    start = columns.at[begin]
-    return Columns(columns.at[part] - start, columns.kind[part], columns.cancelled_at[part] - start)
+    start = columns.arrived_at[begin]
+    return ArrivalColumns(columns.arrived_at[part] - start, columns.class_index[part], columns.cancelled_at[part] - start)
 
 
 def _overfull(model: Model, loads: Sequence[float]) -> dict[int, float]:
@@ -290,7 +292,9 @@ def _overfull(model: Model, loads: Sequence[float]) -> dict[int, float]:
     full = {index: load / queue.replicas for index, (load, queue) in enumerate(zip(loads, model.queues, strict=True))}
     over = {index: load for index, load in full.items() if load > MAX_UTILIZATION}
     for number, machine in enumerate(model.machines):
-        on_it = {index: each * model.queues[index].threads for index, each in enumerate(loads) if model.queues[index].machine == number}
+        on_it = {
+            index: each * model.queues[index].threads for index, each in enumerate(loads) if model.queues[index].machine_index == number
+        }
         if (load := sum(on_it.values()) / machine.cores) > MAX_UTILIZATION:
             over |= {max(on_it, key=on_it.__getitem__): load}
     return over

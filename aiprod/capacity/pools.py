@@ -116,7 +116,7 @@ class Pool(Strict):
         return self.max * (self.gpus or int(self.accelerator is not None))
 
     @property
-    def gibibytes_a_gpu(self) -> int:
+    def ram_gib_per_gpu(self) -> int:
         """The RAM beside each GPU; 0 where none is given."""
         return int((self.memory or "0").removesuffix("Gi")) // (self.gpus or 1)
 
@@ -125,7 +125,7 @@ class Pool(Strict):
         """The price of a GPU, or of a machine with cores, for an hour; 0 where none is known."""
         return self.gpu_kind.price if self.price_per_hour is None else self.price_per_hour
 
-    def units(self, replicas: Mapping[str, int]) -> int:
+    def billed_units(self, replicas: Mapping[str, int]) -> int:
         """Return how many GPUs the replicas fill; 1 for a machine with cores."""
         if self.cores is not None:
             return 1
@@ -265,7 +265,7 @@ def count_gpus(fractions: Sequence[float]) -> int:
 def hourly_cost(pools: Sequence[Pool], replicas: Mapping[str, int]) -> float:
     """Return the cost of all pools per hour, for these replicas of each stage."""
     used = [pool for pool in pools if pool.stages]
-    return sum(pool.price * pool.units({stage: replicas.get(stage, 0) for stage in pool.stages}) for pool in used)
+    return sum(pool.price * pool.billed_units({stage: replicas.get(stage, 0) for stage in pool.stages}) for pool in used)
 
 
 def fewest_replicas(load: float) -> int:

@@ -38,8 +38,8 @@ class ServedConfig:
     config: ServeConfig
     families: Mapping[str, Family]
     # For each family whose files are not all on this machine: a note for the user on how the planner did without them.
-    absent: Mapping[str, str]
-    slots: int  # max jobs of one family that all dispatchers together run at once; UNLIMITED if the dispatchers autoscale
+    missing_file_notes: Mapping[str, str]
+    job_slots: int  # max jobs of one family that all dispatchers together run at once; UNLIMITED if the dispatchers autoscale
 
     @property
     def limits(self) -> dict[Deployment, ReplicaLimits]:
@@ -51,7 +51,7 @@ class ServedConfig:
         }
 
     @property
-    def shared(self) -> set[str]:
+    def shared_families(self) -> set[str]:
         """The families whose stages are in shared processes."""
         return {args.name for each in self.config.shared for args in each.args.families}
 
@@ -61,9 +61,9 @@ class PlannedSizes:
     """Holds the planner's results that go into a serve config. The mappings are keyed by (family, stage)."""
 
     replicas: Mapping[tuple[str, str], int]
-    seconds: Mapping[tuple[str, str], float]  # the duration of the stage's longest call
-    visits: Mapping[tuple[str, str], int]  # the most calls that one job makes to the stage
-    at_once: int  # the most jobs that were in progress at once
+    max_call_seconds: Mapping[tuple[str, str], float]
+    max_calls_per_job: Mapping[tuple[str, str], int]
+    max_jobs_at_once: int
 
 
 def read_served(path: Path) -> ServedConfig:
@@ -109,15 +109,15 @@ def with_sizes(served: ServedConfig, sizes: PlannedSizes, pools: Pools) -> dict[
 
     Raises InvalidRequestError when a planned stage uses several GPUs per replica, or a shared process.
     """
-    if shared := sorted({family for family, _ in sizes.replicas} & served.shared):
+    if shared := sorted({family for family, _ in sizes.replicas} & served.shared_families):
         raise InvalidRequestError(
             f"config: {shared[0]} is served by a shared process, and a plan sizes a pool for each stage; leave --output out, or start "
             "from a config with pools, as `aiprod fit --pools --save` writes it",
             field="config",
         )
     config = json.loads(json.dumps(served.config.content))  # in which no two deployments share a part
-    keeps_slots = any(pool.cores for pool in pools.pools) and served.slots < UNLIMITED
-    slots = served.slots if keeps_slots else max(math.ceil(sizes.at_once * SLOT_MARGIN), 2)
+    keeps_slots = any(pool.cores for pool in pools.pools) and served.job_slots < UNLIMITED
+    slots = served.job_slots if keeps_slots else max(math.ceil(sizes.max_jobs_at_once * SLOT_MARGIN), 2)
     for application in applications_of(FAMILY_BUILDER, config):
         for (family, stage), replicas in sizes.replicas.items():
             if family != application["args"]["name"]:
@@ -129,8 +129,8 @@ def with_sizes(served: ServedConfig, sizes: PlannedSizes, pools: Pools) -> dict[
                     "planned num_replicas into the config by hand",
                     field="config",
                 )
-            waiting = slots * sizes.visits[family, stage]  # a job's steps may all be ready at once
-            longest = 10 * math.ceil(2 * sizes.seconds[family, stage] / 10)
+            waiting = slots * sizes.max_calls_per_job[family, stage]  # a job's steps may all be ready at once
+            longest = 10 * math.ceil(2 * sizes.max_call_seconds[family, stage] / 10)
             for option, minimum in {"max_queued_requests": waiting, "graceful_shutdown_timeout_s": longest}.items():
                 if minimum > with_defaults(deployment)[option]:
                     deployment[option] = minimum

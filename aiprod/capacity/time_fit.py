@@ -11,7 +11,7 @@ from aiprod.capacity.timing.times import StageTime
 SAME_WORK_RATIO = 1.1  # calls whose amounts of work are within this ratio are averaged into one point
 MIN_RANGE_RATIO = 1.5  # `fit_line` fits an intercept only if the largest amount of work is over this many times the smallest
 EPSILON = 1e-6  # replaces a smaller value wherever a logarithm or a division needs a positive number
-ROUNDS = 5  # rounds of reweighted least squares; after these the fit no longer changes
+REWEIGHTING_ROUNDS = 5  # of least squares; after these the fit no longer changes
 
 
 @dataclass(frozen=True)
@@ -34,7 +34,7 @@ def fit_line(samples: Sequence[Sample]) -> tuple[float, float]:
         return float(seconds.mean()), 0.0
     fitted = np.full(len(samples), seconds.mean())
     intercept = slope = 0.0
-    for _ in range(ROUNDS):
+    for _ in range(REWEIGHTING_ROUNDS):
         # Solve intercept + slope * amount = seconds. To make the errors relative, divide each equation by the last round's fit.
         # Dividing by the measured seconds instead would give short durations more weight, and pull the line down.
         coefficients = np.stack([1 / fitted, amounts / fitted], axis=1)

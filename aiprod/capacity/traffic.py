@@ -22,7 +22,7 @@ Floats = NDArray[np.float64]
 Positive = Annotated[float, Field(gt=0, allow_inf_nan=False)]
 MAX_ARRIVALS = 20_000_000  # the limit for one class, so that its arrival times fit in memory
 # The generated prompts cycle through these.
-SUBJECTS = ("a red ball moves right", "a blue cube orbits", "a green ring bounces", "a yellow ball grows", "a white cube moves up")
+PROMPT_SUBJECTS = ("a red ball moves right", "a blue cube orbits", "a green ring bounces", "a yellow ball grows", "a white cube moves up")
 
 
 class Poisson(Strict):
@@ -35,11 +35,13 @@ class Poisson(Strict):
         """Return the sorted arrival times within the first `seconds`."""
         # Draw arrivals at a rate of 1 per second, and divide by the real rate at the end. So another rate gives the same
         # pattern, only stretched.
-        first_draw_size = _bounded(self.per_second * seconds)  # a little more than the expected number; raises if that is too many
+        expected_count = self.per_second * seconds
+        _check_arrival_count(expected_count)
+        first_draw_size = int(expected_count + 4 * expected_count**0.5) + 16  # nearly always enough: 4 standard deviations more
         unit_times = np.cumsum(rng.exponential(size=first_draw_size))
-        while unit_times[-1] < self.per_second * seconds:  # draw more gaps until the period is covered
+        while unit_times[-1] < expected_count:  # draw more gaps until the period is covered
             unit_times = np.concatenate([unit_times, unit_times[-1] + np.cumsum(rng.exponential(size=64))])
-        return unit_times[unit_times < self.per_second * seconds] / self.per_second
+        return unit_times[unit_times < expected_count] / self.per_second
 
     def scaled(self, factor: float) -> Self:
         """Return the same pattern, `factor` times as dense."""
@@ -56,7 +58,7 @@ class Bursts(Strict):
 
     def times(self, seconds: float, rng: np.random.Generator) -> Floats:
         begins = np.arange(0.0, seconds, self.every)
-        _bounded(len(begins) * self.size)  # called only because it raises an error above MAX_ARRIVALS
+        _check_arrival_count(len(begins) * self.size)
         spread = rng.uniform(0.0, self.within, size=(len(begins), self.size)) if self.within else np.zeros((len(begins), self.size))
         times = np.sort((begins[:, None] + spread).ravel())
         return times[times < seconds]
@@ -114,19 +116,19 @@ class Arrival:
     @property
     def body(self) -> dict[str, Any]:
         """Return the request's body. Prompt and seed are unique, so that no result comes from the cache."""
-        return {**self.request, "prompt": f"{SUBJECTS[self.number % len(SUBJECTS)]}, take {self.number}", "seed": self.number}
+        return {**self.request, "prompt": f"{PROMPT_SUBJECTS[self.number % len(PROMPT_SUBJECTS)]}, take {self.number}", "seed": self.number}
 
 
 @dataclass(frozen=True)
-class Columns:
-    """All arrivals as arrays, by time: arrival time, index of the class, and time of cancellation (infinite for none)."""
+class ArrivalColumns:
+    """Holds all arrivals as arrays, sorted by time."""
 
-    at: Floats
-    kind: NDArray[np.int64]
-    cancelled_at: Floats
+    arrived_at: Floats
+    class_index: NDArray[np.int64]
+    cancelled_at: Floats  # infinite for a request that is not cancelled
 
     def __len__(self) -> int:
-        return len(self.at)
+        return len(self.arrived_at)
 
 
 class Traffic(Strict):
@@ -145,7 +147,7 @@ class Traffic(Strict):
             raise ValueError(f"two classes are named {twice}; give each its own name")
         return classes
 
-    def columns(self) -> Columns:
+    def columns(self) -> ArrivalColumns:
         """Return the arrivals as arrays."""
         times: list[Floats] = []
         ends: list[Floats] = []
@@ -158,13 +160,13 @@ class Traffic(Strict):
         at = np.concatenate(times)
         kind = np.repeat(np.arange(len(times)), [len(each) for each in times])
         order = np.argsort(at, kind="stable")
-        return Columns(at[order], kind[order], np.concatenate(ends)[order])
+        return ArrivalColumns(at[order], kind[order], np.concatenate(ends)[order])
 
     def arrivals(self) -> list[Arrival]:
         """Return the arrivals by time. Every call gives the same."""
         columns = self.columns()
-        classes = [self.classes[kind] for kind in columns.kind]
-        whens = zip(columns.at.tolist(), columns.cancelled_at.tolist(), strict=True)
+        classes = [self.classes[kind] for kind in columns.class_index]
+        whens = zip(columns.arrived_at.tolist(), columns.cancelled_at.tolist(), strict=True)
         return [
             Arrival(at, each.name, each.request, None if end == np.inf else each.cancel_after, number)
             for number, (each, (at, end)) in enumerate(zip(classes, whens, strict=True))
@@ -176,11 +178,10 @@ class Traffic(Strict):
         return self.model_copy(update={"classes": denser})
 
 
-def _bounded(count: float) -> int:
-    """Return how many random numbers to draw at first. Raises InvalidRequestError for traffic that does not fit in memory."""
+def _check_arrival_count(count: float) -> None:
+    """Raise InvalidRequestError if one class has more arrivals than fit in memory."""
     if count > MAX_ARRIVALS:
         raise InvalidRequestError(
             f"traffic: one class has {count:.3g} arrivals, and at most {MAX_ARRIVALS:,} fit in memory; use fewer seconds or a lower rate",
             field="traffic",
         )
-    return int(count + 4 * count**0.5) + 16

@@ -191,7 +191,7 @@ def stages(family: Family, plan: Plan, device: torch.device, *, forms: Mapping[s
             except (RuntimeError, ConfigError) as error:  # no memory, or a compiler that fails
                 row |= {"seconds": None, "fault": str(error).partition(". ")[0]}
             if how == plain:
-                row |= {"computed_peak_gb": needs.peak / 1e9, "computed_seconds": None if gpu is None else needs.seconds(gpu)}
+                row |= {"computed_peak_gb": needs.peak_bytes / 1e9, "computed_seconds": None if gpu is None else needs.seconds(gpu)}
             seconds[how].append(row["seconds"])
             gc.collect()
             torch.cuda.empty_cache()

@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 
-from aiprod.capacity.layouts.applications import NO_DELAYS, cluster_applications
+from aiprod.capacity.layouts.applications import NO_SCALING_DELAYS, cluster_applications
 from aiprod.capacity.layouts.calls import ENCODING_CORES
 from aiprod.capacity.layouts.costs import StageCost
 from aiprod.capacity.layouts.layout import Deployment, Layout, LayoutForm, StageId
@@ -40,12 +40,12 @@ class Case:
         for application in self.applications:
             for name in {each["name"] for each in application["deployments"]} - {FAMILY}:
                 deployment = planned[_a_place_of(application, name)]
-                if deployment.replicas:
+                if deployment.replicas_by_pool:
                     seats[f"{application['name']}.{name}"] = self._seat(deployment, calls)
         return seats
 
     def _count_calls(self) -> Counter[StageId]:
-        families = {args["name"]: FamilyArgs(**args).make() for args in self.layout.families}
+        families = {args["name"]: FamilyArgs(**args).make() for args in self.layout.family_args}
         graphs = graphs_of(self.workload.traffic({name: [0.0] for name in families}), families)
         return Counter(StageId(task.family, task.stage) for graph in graphs for task in graph.tasks)
 
@@ -55,7 +55,7 @@ class Case:
         timings: dict[str, Timing] = {}
         for place in costs.keys() & calls.keys():
             cost = costs[place]
-            way = cost.ways[0] if deployment.budget is None else cost.way_in(deployment.budget)
+            way = cost.ways[0] if deployment.vae_budget_bytes is None else cost.way_in(deployment.vae_budget_bytes)
             # Costs are those of an average video of all families.
             scale = len(workload.families) / calls[place] / workload.faster
             timings[str(place)] = Timing(
@@ -64,16 +64,18 @@ class Case:
                 on_ranks=self._on_ranks(place),
             )
         networks = {name: size for cost in costs.values() for name, size in cost.networks.items()}
-        pools = [pool for pool in self.layout.pools if pool.name in deployment.replicas]
+        pools = [pool for pool in self.layout.pools if pool.name in deployment.replicas_by_pool]
         places = [(pool, number) for pool in pools for number in range(pool.max_gpus)]
         return Seat(
-            name="-".join(deployment.replicas) if deployment.gpus > 0.5 else deployment.name,
+            name="-".join(deployment.replicas_by_pool) if deployment.num_gpus > 0.5 else deployment.name,
             cards=[
-                f"{pool.name}-{number}" for pool, number in places if not deployment.positions or number % pool.gpus in deployment.positions
+                f"{pool.name}-{number}"
+                for pool, number in places
+                if not deployment.borrowed_gpu_indices or number % pool.gpus in deployment.borrowed_gpu_indices
             ],
             start=(PROCESS_SECONDS + sum(networks.values()) / BYTES_PER_SECOND) / workload.faster,
             timings=timings,
-            ranks=deployment.ranks,
+            ranks=deployment.ranks_per_replica,
         )
 
     def _on_ranks(self, place: StageId) -> Mapping[int, float]:
@@ -83,7 +85,7 @@ class Case:
 
     def _cost_of(self, place: StageId) -> StageCost:
         model = next(each for each in self.workload.costs().models if each.name == place.family)
-        options = self.layout.options[place.family]
+        options = self.layout.added_options[place.family]
         return next(each for each in model.variants if each.options == options).stages[place.stage]
 
 
@@ -113,11 +115,11 @@ def whole(workload: Workload) -> Case:
     (pool,) = layouts[0].pools
     layout = replace(
         layouts[0],  # its videos are those of all models, since its costs are a share of theirs
-        families=tuple(each.families[0] for each in layouts),
-        options={name: own for each in layouts for name, own in each.options.items()},
+        family_args=tuple(each.family_args[0] for each in layouts),
+        added_options={name: own for each in layouts for name, own in each.added_options.items()},
         pools=(pool.model_copy(update={"max": workload.count}),),
         deployments=tuple(each.deployments[0] for each in layouts),
-        slots=sum(each.slots for each in layouts),
+        job_slots=sum(each.job_slots for each in layouts),
     )
     return Case(workload, layout, cluster_applications(layout, scales=False), is_divided=True)
 
@@ -135,14 +137,14 @@ def scaled(workload: Workload) -> Case:
             "min_replicas": 1,
             "initial_replicas": deployment.pop("num_replicas"),
             "max_replicas": workload.count,
-            **NO_DELAYS,
+            **NO_SCALING_DELAYS,
         }
     return replace(case, is_divided=False)
 
 
 def groups(workload: Workload) -> Case:
     """Serve the largest groups of ranks that the planner has for a latency goal."""
-    layout = replace(plan_groups(workload.costs(), workload.pools(), node_gpus=workload.count)[0], is_fixed=True)
+    layout = replace(plan_groups(workload.costs(), workload.pools(), node_gpus=workload.count)[0], has_fixed_replicas=True)
     return Case(workload, layout, cluster_applications(layout))
 
 

@@ -102,11 +102,11 @@ def _without_files(costs: Costs) -> Costs:
 
 
 def _figures(costs: Costs, layout: Layout) -> dict[str, Any]:
-    (options,) = layout.options.values()
+    (options,) = layout.added_options.values()
     return {
         "videos_an_hour": round(layout.videos_per_hour, 1),
-        "lone_seconds": round(simulate_rate(costs, layout, LONE).seconds[0.5], 2),
-        "ranks": [each.ranks for each in layout.deployments if each.ranks > 1],
+        "lone_seconds": round(simulate_rate(costs, layout, LONE).seconds_by_quantile[0.5], 2),
+        "ranks": [each.ranks_per_replica for each in layout.deployments if each.ranks_per_replica > 1],
         "options": dict(options),
     }
 

@@ -129,7 +129,7 @@ class Bench:
             times_on({stage: each.card for stage, each in POOLS.items()}, faster=faster),
             Pools.model_validate({"pools": pools}),
             SLOTS,
-            {(NAME, stage): ReplicaLimits(each.accepts, batch=1) for stage, each in POOLS.items()},
+            {(NAME, stage): ReplicaLimits(each.accepts, max_batch_size=1) for stage, each in POOLS.items()},
         )
         self._replicas = [POOLS[stage].replicas for _, stage in self._setting.deployments]
 
@@ -182,7 +182,7 @@ class Bench:
     def _validate(self, url: str, load: float) -> dict[str, Any]:
         traffic = self._at_load(load)
         result, _ = self._send(url, traffic, seconds=self._seconds)
-        rows, model = result["rows"], replace(self._setting.model(self._replicas), slots=SLOTS)
+        rows, model = result["rows"], replace(self._setting.model(self._replicas), job_slots=SLOTS)
         real = {"p50": latency_at(rows, 0.5), "p95": latency_at(rows, 0.95), "a minute": result["throughput_per_minute"]}
         outcomes = [simulate(replace(model, seed=seed), traffic.columns()) for seed in range(SEEDS)]
         runs = [

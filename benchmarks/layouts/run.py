@@ -26,7 +26,7 @@ def measure(case: Case) -> dict[str, Any]:
     if workload.load is not None:
         arrivals = workload.random(workload.load * rate)
     else:
-        arrivals = workload.shifting(rate) if workload.shifts else workload.saturating(rate, slots=layout.slots)
+        arrivals = workload.shifting(rate) if workload.shifts else workload.saturating(rate, slots=layout.job_slots)
     seats = {name: seat for name, seat in case.seats().items() if seat.timings}
     with running_cluster(case) as url:
         # Handles connect, and the dispatcher learns the speed of each model.
@@ -35,13 +35,13 @@ def measure(case: Case) -> dict[str, Any]:
     ends = sorted(workload.faster * (row["at"] + row["latency"]) for row in rows)
     planned: dict[str, float] = {}
     if workload.load is not None:
-        seconds = simulate_traffic(workload.costs(), layout, replace(workload, faster=1).traffic(arrivals)).seconds
+        seconds = simulate_traffic(workload.costs(), layout, replace(workload, faster=1).traffic(arrivals)).seconds_by_quantile
         planned = {"planned_p50": seconds[0.5], "planned_p95": seconds[0.95]}
         figures = {"measured": 3600 * len(ends) / ends[-1]}
     elif workload.shifts:
         figures = _shifting_figures(case, arrivals, ends)
     else:
-        figures = {"measured": _steady_rate(ends, layout.slots), "planned": layout.videos_per_hour}
+        figures = {"measured": _steady_rate(ends, layout.job_slots), "planned": layout.videos_per_hour}
     return {
         "minutes": workload.minutes,
         "faster": workload.faster,

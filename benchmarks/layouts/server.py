@@ -100,10 +100,10 @@ def _seat_deployment(deployment: Options, seat: Seat | None) -> None:
 
 
 def _api(case: Case, folder: Path) -> Options:
-    families = [dict(each) for each in case.layout.families]
+    families = [dict(each) for each in case.layout.family_args]
     ingresses = 2 if case.is_divided and case.workload.shifts else 1  # each lets a tenant watch 200 jobs
     args = {"families": families, "data": str(folder / "data"), "rate": "100000/minute"}
-    return api_application(args, slots=case.layout.slots, ingresses=ingresses)
+    return api_application(args, slots=case.layout.job_slots, ingresses=ingresses)
 
 
 def _wait_until_running() -> None:

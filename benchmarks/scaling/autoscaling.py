@@ -173,7 +173,7 @@ def summary(setting: Scenario, run: Elastic, outcome: Outcome) -> dict[str, Any]
         "worst": round(float(latency.max()), 1),
         "replica_seconds": round(sum(spent.values())),
         "price": round(sum(spent[stage] * share[stage] * price[stage] / 3600 for stage in spent), 2),
-        "busy": round(float(outcome.busy.sum()) / sum(spent.values()), 3),
+        "busy": round(float(outcome.busy_seconds.sum()) / sum(spent.values()), 3),
         "replica_seconds_by_stage": {stage: round(seconds) for stage, seconds in spent.items()},
     }
 

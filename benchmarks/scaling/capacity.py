@@ -93,7 +93,9 @@ def scale() -> dict[str, Any]:
             "whole_plan": planned - ended,
         },
         "completed": int(outcome.completed.sum()),
-        "utilisation": [round(float(busy) / traffic.seconds / count, 4) for busy, count in zip(outcome.busy, replicas, strict=True)],
+        "utilisation": [
+            round(float(busy) / traffic.seconds / count, 4) for busy, count in zip(outcome.busy_seconds, replicas, strict=True)
+        ],
         "latency_seconds": latency_of(outcome),
         "plan": {"slo": "p95=20min", "holds": plan.verdict.holds, "gpus": _gpus(setting, plan.replicas)},
     }
@@ -111,14 +113,14 @@ def _filling(setting: Scenario, bound: tuple[int, ...]) -> tuple[int, ...]:
 
 def _gpus(setting: Scenario, replicas: tuple[int, ...]) -> int:
     counts = {stage: count for (_, stage), count in zip(setting.deployments, replicas, strict=True)}
-    return sum(pool.units({stage: counts.get(stage, 0) for stage in pool.stages}) for pool in setting.pools.pools)
+    return sum(pool.billed_units({stage: counts.get(stage, 0) for stage in pool.stages}) for pool in setting.pools.pools)
 
 
 def _ltx2(kind: str, traffic: Traffic) -> Scenario:
     served = read_served(ROOT / {"guided": "examples/ltx2/eight-h100.yaml", "distilled": "examples/ltx2/l4-h100.yaml"}[kind])
     folder = EXAMPLES / "ltx2"
     pools = read_model(folder / {"guided": "pools-guided.yaml", "distilled": "pools.yaml"}[kind], Pools)
-    return Scenario(traffic, served.families, read_model(folder / "times.yaml", Times), pools, served.slots, served.limits)
+    return Scenario(traffic, served.families, read_model(folder / "times.yaml", Times), pools, served.job_slots, served.limits)
 
 
 def monolith() -> dict[str, Any]:
@@ -160,7 +162,8 @@ def validate(*, seconds: float | None, repeats: int) -> dict[str, Any]:
     )
     judged = {
         name: _judge(
-            Scenario(traffics[name], served.families, found.times, pools, served.slots, served.limits), [played[name] for played in plays]
+            Scenario(traffics[name], served.families, found.times, pools, served.job_slots, served.limits),
+            [played[name] for played in plays],
         )
         for name in JUDGED_BY
     }

@@ -44,7 +44,7 @@ class Elastic(Simulation):
     """Calls `every_second`, which may scale the lines."""
 
     def __init__(self, setting: Scenario, lines: Sequence[Line], every_second: Callable[["Elastic"], object]) -> None:
-        super().__init__(replace(setting.model([line.ready for line in lines]), slots=setting.slots), setting.traffic.columns())
+        super().__init__(replace(setting.model([line.ready for line in lines]), job_slots=setting.job_slots), setting.traffic.columns())
         self.lines, self.now = tuple(lines), 0.0
         self._graphs, self._every_second, self._rates = setting.graphs, every_second, Rates()
         self._ended: dict[Job, list[str]] = {}  # the finished steps of each job that is queued or at work
@@ -56,10 +56,12 @@ class Elastic(Simulation):
         return group((1, self._left_of(job)) for job in self._ended)
 
     def _left_of(self, job: Job) -> Mapping[str, float]:
-        tasks = self._graphs[job.kind].tasks
+        tasks = self._graphs[job.class_index].tasks
         turns = {call: turn for call in job.calls if call.replica and (turn := call.replica.task) and call in turn.calls}
-        worked = {call: call.worked + (self.now - turns[call].began if call in turns else 0.0) for call in job.calls}
-        shares = {tasks[call.number].step: seconds / job.seconds[call.number] for call, seconds in worked.items() if seconds}
+        worked = {call: call.worked_seconds + (self.now - turns[call].began_at if call in turns else 0.0) for call in job.calls}
+        shares = {
+            tasks[call.visit_index].step: seconds / job.visit_seconds[call.visit_index] for call, seconds in worked.items() if seconds
+        }
         return seconds_left(tasks, self._rates, ended=self._ended[job], progress=shares)
 
     def _tick(self, _: None, now: float) -> None:
@@ -80,8 +82,8 @@ class Elastic(Simulation):
         super()._wait_for_slot(job, now)
 
     def _answer(self, call: Call, now: float) -> None:
-        task = self._graphs[call.job.kind].tasks[call.number]
-        self._rates.note(task.family, task.stage, units=task.units, seconds=call.worked)
+        task = self._graphs[call.job.class_index].tasks[call.visit_index]
+        self._rates.note(task.family, task.stage, units=task.units, seconds=call.worked_seconds)
         self._ended[call.job].append(task.step)
         super()._answer(call, now)
 

@@ -26,7 +26,7 @@ from aiprod.capacity.calibration import write_times
 from aiprod.capacity.simulation.model import Model, ReplicaGPUs, StageQueue, StageVisit
 from aiprod.capacity.simulation.simulator import simulate
 from aiprod.capacity.timing.times import StageTime, Times
-from aiprod.capacity.traffic import Columns
+from aiprod.capacity.traffic import ArrivalColumns
 from aiprod_components.architectures import EXTRA_ARCHITECTURE_VARIABLE
 from aiprod_components.stage_table import STAGES
 from aiprod_components.stages.distributed.subgroup_sizes import subgroup_sizes
@@ -117,16 +117,16 @@ def plan(denoiser: dict[str, Any], arrivals: list[float]) -> dict[str, float]:
     for number, (stage, seconds) in enumerate(SECONDS.items()):
         inputs = (number - 1,) if number else ()
         if stage != "denoiser":
-            lines.append(StageQueue(stage, 1, accepts=STAGES[stage].max_ongoing))
+            lines.append(StageQueue(stage, 1, max_ongoing_calls=STAGES[stage].max_ongoing))
             visits.append(StageVisit(number, seconds, inputs=inputs))
             continue
         min_ranks = denoiser.get("user_config", {}).get("min_ranks")
         seats = (ReplicaGPUs(tuple(range(GPUS))),) if min_ranks else ()
         accepts = denoiser["max_ongoing_requests"]
-        lines.append(StageQueue(stage, denoiser.get("num_replicas", 1), accepts=accepts, seats=seats, min_ranks=min_ranks))
-        visits.append(StageVisit(number, seconds, inputs=inputs, steps=STEPS, on_ranks=on_ranks))
-    columns = Columns(np.array(arrivals), np.zeros(len(arrivals), dtype=np.int64), np.full(len(arrivals), np.inf))
-    outcome = simulate(Model(tuple(lines), (tuple(visits),), (0,), slots=SLOTS), columns)
+        lines.append(StageQueue(stage, denoiser.get("num_replicas", 1), max_ongoing_calls=accepts, replica_gpus=seats, min_ranks=min_ranks))
+        visits.append(StageVisit(number, seconds, inputs=inputs, steps=STEPS, time_fraction_by_ranks=on_ranks))
+    columns = ArrivalColumns(np.array(arrivals), np.zeros(len(arrivals), dtype=np.int64), np.full(len(arrivals), np.inf))
+    outcome = simulate(Model(tuple(lines), (tuple(visits),), (0,), job_slots=SLOTS), columns)
     return {"planned p50 s": outcome.quantile(0.5), "planned p95 s": outcome.quantile(0.95)}
 
 

@@ -73,7 +73,7 @@ def fitted_bytes(folder: Path, precision: str) -> int:
     """Return the denoiser's weights as `aiprod fit` shows them."""
     family = make_family("wan", weights=str(folder), precision=precision)
     plan = smallest_request(family).plan(family)
-    return Rehearsal(family, plan, find_gpu("H100")).stages["denoiser"].weights
+    return Rehearsal(family, plan, find_gpu("H100")).stages["denoiser"].weight_bytes
 
 
 def main() -> None:

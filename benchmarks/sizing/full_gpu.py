@@ -57,7 +57,7 @@ def count_moved(scratch: Path, *, memory: float) -> dict[str, Any]:
     true = make_family("ltx2", weights=str(write_true_model("ltx2.3-distilled", scratch / "true", tiny=Path)))
     room = budget_of_replica(true, "vae_decoder", process=[(true, stage) for stage in stages_of(true)], memory=memory)
     rehearsal = Rehearsal(true, _plan(true, **FULL_HD))
-    working = {stage: rehearsal.needs_in(room, stage).working for stage in stages_of(true)}
+    working = {stage: rehearsal.needs_in(room, stage).working_bytes for stage in stages_of(true)}
     load = FolderFamily.load
 
     def load_scaled(family: FolderFamily, name: str, **options: Any) -> Any:

@@ -139,7 +139,7 @@ def section(results: Results) -> str:
 def _show(title: str, steps: Mapping[str, StageNeeds]) -> None:
     lines = [f"{title:24} {_describe(*steps.values())}"]
     for step, needs in steps.items():
-        lines.append(f"  {step:22} {_describe(needs)}, {needs.working / 1e9:.1f} working")
+        lines.append(f"  {step:22} {_describe(needs)}, {needs.working_bytes / 1e9:.1f} working")
         lines.append(f"      {_costliest(needs)}")
     sys.stdout.write("\n".join(lines) + "\n")
     sys.stdout.flush()
@@ -150,8 +150,8 @@ def _describe(*steps: StageNeeds) -> str:
     needs = reduce(StageNeeds.followed_by, steps)
     return (
         f"{seconds:7.2f} s (card {needs.gpu_seconds(CARD):.2f}, host {needs.launch_seconds(CARD):.2f}) "
-        f"{needs.flops / 1e12:8.0f} TFLOP {needs.moved / 1e9:7.0f} GB moved "
-        f"{needs.launches:8.0f} launches {needs.peak / 1e9:5.1f} GB peak"
+        f"{needs.flops / 1e12:8.0f} TFLOP {needs.moved_bytes / 1e9:7.0f} GB moved "
+        f"{needs.launches:8.0f} launches {needs.peak_bytes / 1e9:5.1f} GB peak"
     )
 
 
@@ -160,7 +160,7 @@ def _costliest(needs: StageNeeds) -> str:
     seconds = defaultdict[str, float](float)
     launches = defaultdict[str, float](float)
     for operation, often in needs.operations.items():
-        name = f"{operation.name} in {operation.numbers}" if operation.flops else operation.name
+        name = f"{operation.name} in {operation.precision}" if operation.flops else operation.name
         seconds[name] += often * operation.seconds(CARD)
         launches[name] += often
     names = sorted(seconds, key=seconds.__getitem__, reverse=True)[:COSTLIEST]

@@ -26,7 +26,7 @@ def compare(family: Family, plan: Plan) -> Iterator[dict[str, Any]]:
         stage, call = make_stage(step.call.stage, family, device=torch.device("cpu")), fill(step.call, results)
         needs = rehearsed[step.name]
         results[step.name], taken = max_taken(lambda: run_call(stage, call))  # noqa: B023
-        yield {"stage": step.call.stage, "rehearsed": needs.peak, "taken": needs.weights + taken}
+        yield {"stage": step.call.stage, "rehearsed": needs.peak_bytes, "taken": needs.weight_bytes + taken}
 
 
 @contextmanager

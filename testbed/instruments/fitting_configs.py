@@ -59,13 +59,13 @@ def _cell(plain: Family, rehearsal: Rehearsal, costs: Costs, gpu: GPUKind) -> st
     peak, rehearsed = 0.0, outlined(family)
     room = budget_of_replica(family, "vae_decoder", process=[(family, stage) for stage in rehearsal.stages], memory=gpu.memory_gb * 1e9)
     stages = rehearsal.stages | {"vae_decoder": rehearsal.needs_in(room, "vae_decoder")}
-    for stage, each in sorted(stages.items(), key=lambda item: -item[1].peak):
-        if each.peak > peak:  # options only save
+    for stage, each in sorted(stages.items(), key=lambda item: -item[1].peak_bytes):
+        if each.peak_bytes > peak:  # options only save
             changed = each if rehearsed == outlined(plain) else rehearsal.needs_in(room, stage, rehearsed)
             peak = max(peak, memory_of(family, stage, changed)[0])
     if not gpu.fits(peak):
         raise ServerError(f"{weights} gets {options} on {gpu.name}, and needs {peak / 1e9:.1f} GB with them")
-    left = replace(gpu, memory_gb=gpu.memory_gb - ALLOCATOR_OVERHEAD * max(each.working for each in stages.values()) / 1e9)
-    beside = ram_of(find_placed_stages(config, [family]), left).waiting
+    left = replace(gpu, memory_gb=gpu.memory_gb - ALLOCATOR_OVERHEAD * max(each.working_bytes for each in stages.values()) / 1e9)
+    beside = ram_of(find_placed_stages(config, [family]), left).staying_bytes
     said = [f"`{name}={str(value).lower()}`" for name, value in options.items()]
     return " ".join([*said, f"{peak / 1e9:.1f}", *([f"({beside / 1e9:.0f})"] if beside else [])])

@@ -40,7 +40,7 @@ def _rehearse(family: Family, plan: Plan) -> dict[str, tuple[Call[Any], int]]:
     for step in plan.steps:
         call = fill(step.call, results)
         needs, results[step.name] = rehearse(outlined(family), call)
-        found[call.stage] = call, needs.working
+        found[call.stage] = call, needs.working_bytes
     return found
 
 

@@ -54,9 +54,9 @@ LOADING = ("base", "backbones", "flow", "preview", "audio", "audio_stream", "tin
 class TrainingMeter(Meter):
     """Also refuses tensors of two devices. Nothing is written into the `large` tensors that come to the host as a single zero."""
 
-    def __init__(self, *, large: int = Meter.large) -> None:
+    def __init__(self, *, large: int = Meter.max_copied_elements) -> None:
         super().__init__()
-        self.large = large
+        self.max_copied_elements = large
 
     def __torch_dispatch__(self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: Mapping[str, Any] | None = None) -> Any:
         name = name_of(func)
@@ -204,12 +204,12 @@ def _count(recipe: ModelRecipe, part: str, folder: Path, *, to_the_end: bool, is
         if step == 2 and not to_the_end:
             raise _EnoughError
 
-    meter = TrainingMeter(large=Meter.large if to_the_end else SMALL)
+    meter = TrainingMeter(large=Meter.max_copied_elements if to_the_end else SMALL)
     with as_on_a_gpu(), _without_weights(recipe), meter, suppress(_EnoughError):
         objective = _objective(recipe, part, Workspace("aiprod", folder, folder), is_half=is_half)
         meter.begin()  # a run builds and loads its networks in main memory
         objective.train(folder / part, watch=watch)
-    return Counted(meter.peak, (flops[1] - flops[0]) * settings.batch / short.batch)
+    return Counted(meter.peak_bytes, (flops[1] - flops[0]) * settings.batch / short.batch)
 
 
 @contextmanager

@@ -93,7 +93,7 @@ def test_a_shared_group_that_is_planned_for_a_goal_has_room_on_every_rank(case, 
     costs = find_costs([args], pools_of(gpus), request=request, with_ranks=True)
     made = make_config(costs, gpus, goal=parse_slo(goal))
     sys.stdout.write(f"{made.summary}\n")
-    assert [each.ranks for each in made.choice.layout.deployments if each.is_shared] == ranks
+    assert [each.ranks_per_replica for each in made.choice.layout.deployments if each.is_shared] == ranks
     made.write(tmp_path / "layout.yaml")
     fewer = {} if model.endswith("distilled") else {"num_inference_steps": 3}  # further steps need the same memory
     with serving("--config", tmp_path / "layout.yaml", card=gpu, count=count, folder=tmp_path) as client:

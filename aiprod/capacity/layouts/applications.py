@@ -34,9 +34,9 @@ MIN_RANKS = 1
 # The autoscaler aims to finish all pending work in this time. It is long, because a new replica needs a node and its weights.
 HORIZON_SECONDS = 300
 START_SECONDS = 60  # assumed start time of a replica, before loading its weights
-READ_SPEED = 250e6  # bytes a second, assumed for weights on a network volume
-DELAYS = {"upscale_delay_s": 10, "downscale_delay_s": 600}  # Serve's delays before it follows the autoscaler
-NO_DELAYS = dict.fromkeys(DELAYS, 0)
+READ_BYTES_PER_SECOND = 250e6  # assumed for weights on a network volume
+SCALING_DELAYS = {"upscale_delay_s": 10, "downscale_delay_s": 600}  # Serve's delays before it follows the autoscaler
+NO_SCALING_DELAYS = dict.fromkeys(SCALING_DELAYS, 0)
 
 
 def cpu_application(args: Mapping[str, Any], stages: Sequence[str], *, threads: int) -> Options:
@@ -51,23 +51,22 @@ def machine_applications(layout: Layout, gpus: Sequence[int], *, threads: int) -
 
     `gpus[i]` is the machine's index of the layout's GPU number i.
     """
-    # A deployment's `replicas` has its number of replicas in each GPU pool, and `count` is the total.
-    placed = [each for each in layout.deployments if each.replicas and not each.is_on_cpu]  # the deployments that run on a GPU
-    no_gpu_is_shared = all(each.gpus == 1 for each in placed)
+    placed = [each for each in layout.deployments if each.replicas_by_pool and not each.is_on_cpu]  # the deployments that run on a GPU
+    no_gpu_is_shared = all(each.num_gpus == 1 for each in placed)
     uses_all_gpus_of_one_kind = len(layout.pools) == 1 and layout.pools[0].max_gpus == len(gpus)
     # All deployments on GPUs must list their GPUs, unless Ray may choose. Ray chooses if there is only one GPU, if the GPUs
-    # are interchangeable and not shared, or if the layout has multi-GPU replicas (`has_groups`).
-    must_list_gpus = len(gpus) > 1 and not (no_gpu_is_shared and uses_all_gpus_of_one_kind) and not layout.has_groups
+    # are interchangeable and not shared, or if the layout has multi-GPU replicas.
+    must_list_gpus = len(gpus) > 1 and not (no_gpu_is_shared and uses_all_gpus_of_one_kind) and not layout.has_rank_groups
     fractions = _requested_fractions(placed) if must_list_gpus else {}
     options: dict[str, Options] = {}
     for each in layout.deployments:
-        own = _options(each, layout, threads=threads, is_single=each.count == 1)
+        own = _options(each, layout, threads=threads, is_single=each.replica_count == 1)
         if each.name in fractions:
             own["ray_actor_options"]["num_gpus"] = fractions[each.name]
-        # A deployment with `positions` shares the GPUs of a multi-GPU replica, so it always lists its GPUs.
-        if each.name in fractions or each.positions:
+        # A deployment that borrows the GPUs of a multi-GPU replica always lists them.
+        if each.name in fractions or each.borrowed_gpu_indices:
             _list_gpus_in_environment(own, [gpus[number] for number in each.gpu_indices])
-        options[each.name] = {"num_replicas": each.count or 1, **own}
+        options[each.name] = {"num_replicas": each.replica_count or 1, **own}
     return _unshared(_applications(layout, options, cpu_pool=None))
 
 
@@ -80,13 +79,13 @@ def _requested_fractions(placed: Sequence[Deployment]) -> dict[str, float]:
 
     One replica for each GPU requests nearly a whole GPU. All other replicas together fit into the remainder of one.
     """
-    sharing = sorted((each for each in placed if each.gpus < 1), key=lambda each: -each.count)
+    sharing = sorted((each for each in placed if each.num_gpus < 1), key=lambda each: -each.replica_count)
     left = len({gpu for each in sharing for gpu in each.gpu_indices})
-    replicas = sum(each.count for each in sharing)
-    fractions = {each.name: each.gpus for each in placed}
+    replicas = sum(each.replica_count for each in sharing)
+    fractions = {each.name: each.num_gpus for each in placed}
     for each in sharing:
-        if each.count <= left:
-            left -= each.count
+        if each.replica_count <= left:
+            left -= each.replica_count
             fractions[each.name] = MAIN_REPLICA_FRACTION
         else:
             fractions[each.name] = equal_fraction(replicas, of=1 - MAIN_REPLICA_FRACTION)
@@ -104,30 +103,30 @@ def cluster_applications(
     With `scales`, and unless the layout is fixed, replicas follow the work, and the GPUs of a pool move between its models.
     What the layout gives no pool runs in `cpu_pool`, or anywhere.
     """
-    scales = scales and not layout.is_fixed
+    scales = scales and not layout.has_fixed_replicas
     exchanged = _exchanged_gpus(layout)
     options: dict[str, Options] = {}
     for each in layout.deployments:
-        cpus = [pool.cpus or 1 for pool in layout.pools if pool.name in each.replicas]
+        cpus = [pool.cpus or 1 for pool in layout.pools if pool.name in each.replicas_by_pool]
         threads = min(*cpus, MAX_THREADS) if cpus else 1
-        own = _options(each, layout, threads=threads, is_single=not scales and each.count == 1)
-        selector = _selector(list(each.replicas) or [cpu_pool])
-        if each.ranks > 1:
+        own = _options(each, layout, threads=threads, is_single=not scales and each.replica_count == 1)
+        selector = _selector(list(each.replicas_by_pool) or [cpu_pool])
+        if each.ranks_per_replica > 1:
             own["placement_group_bundle_label_selector"] = list(selector.values())
         else:
             own["ray_actor_options"] |= selector
-        if each.positions:
-            _list_gpus_in_environment(own, each.positions)
-            own["max_replicas_per_node"] = len(each.positions)
-        elif 0 < each.gpus < 1:
+        if each.borrowed_gpu_indices:
+            _list_gpus_in_environment(own, each.borrowed_gpu_indices)
+            own["max_replicas_per_node"] = len(each.borrowed_gpu_indices)
+        elif 0 < each.num_gpus < 1:
             own["max_replicas_per_node"] = 1
         elif each.is_on_cpu:
             own["max_replicas_per_node"] = _per_node(each, layout)
         if scales:
-            is_held = not exchanged.keys().isdisjoint(each.replicas)
-            options[each.name] = {"autoscaling_config": _scaling(each, layout, is_held=is_held), **own}
+            keeps_idle_gpus = not exchanged.keys().isdisjoint(each.replicas_by_pool)
+            options[each.name] = {"autoscaling_config": _scaling(each, layout, keeps_idle_gpus=keeps_idle_gpus), **own}
         else:
-            options[each.name] = {"num_replicas": each.count or 1, **own}
+            options[each.name] = {"num_replicas": each.replica_count or 1, **own}
     applications = _applications(layout, options, cpu_pool=cpu_pool)
     if scales:
         arguments: Options = {"horizon_seconds": HORIZON_SECONDS}
@@ -142,11 +141,11 @@ def _exchanged_gpus(layout: Layout) -> dict[str, Options]:
     """Return the autoscaling policy's `cards` option for each pool whose GPUs move between models. Pools may have the same."""
     exchanged: dict[str, Options] = {}
     for pool in layout.pools:
-        swapping = [each for each in layout.deployments if each.swaps_gpus and pool.name in each.replicas]
+        swapping = [each for each in layout.deployments if each.swaps_gpus and pool.name in each.replicas_by_pool]
         if len({each.stage_ids[0].family for each in swapping}) > 1:
             names = [".".join(_served_as(each, layout)) for each in swapping]
-            count = sum(each.max_gpus for each in layout.pools if each.name in swapping[0].replicas)
-            reading = max(each.loaded for each in swapping) / READ_SPEED
+            count = sum(each.max_gpus for each in layout.pools if each.name in swapping[0].replicas_by_pool)
+            reading = max(each.weight_bytes for each in swapping) / READ_BYTES_PER_SECOND
             exchanged[pool.name] = {
                 "count": count,
                 "start_seconds": START_SECONDS + round(reading),
@@ -156,52 +155,52 @@ def _exchanged_gpus(layout: Layout) -> dict[str, Options]:
 
 
 def _nodes_of(deployment: Deployment, layout: Layout) -> int:
-    return sum(pool.max for pool in layout.pools if pool.name in deployment.replicas)
+    return sum(pool.max for pool in layout.pools if pool.name in deployment.replicas_by_pool)
 
 
 def _per_node(deployment: Deployment, layout: Layout) -> int:
     """Return how many replicas of a stage without a GPU each node has RAM and cores for."""
-    return math.ceil(deployment.count / _nodes_of(deployment, layout))
+    return math.ceil(deployment.replica_count / _nodes_of(deployment, layout))
 
 
-def _scaling(deployment: Deployment, layout: Layout, *, is_held: bool) -> Options:
-    """Return the `autoscaling_config`. `is_held`: its pool keeps all GPUs, also without work.
+def _scaling(deployment: Deployment, layout: Layout, *, keeps_idle_gpus: bool) -> Options:
+    """Return the `autoscaling_config`. With `keeps_idle_gpus`, its pool keeps all GPUs, also without work.
 
     Each deployment starts with one replica at most. KubeRay serves nobody until all first replicas run.
     """
-    count = deployment.count
-    gpus = sum(pool.max_gpus for pool in layout.pools if pool.name in deployment.replicas)
-    if is_held and deployment.swaps_gpus:
-        return {"min_replicas": 1, "max_replicas": gpus, **NO_DELAYS}
+    count = deployment.replica_count
+    gpus = sum(pool.max_gpus for pool in layout.pools if pool.name in deployment.replicas_by_pool)
+    if keeps_idle_gpus and deployment.swaps_gpus:
+        return {"min_replicas": 1, "max_replicas": gpus, **NO_SCALING_DELAYS}
     maximum = count if deployment.swaps_gpus else max(gpus, 1)
     if deployment.is_on_cpu:
         maximum = _per_node(deployment, layout) * _nodes_of(deployment, layout)
-    if not deployment.busy:  # it starts with its first call
-        return {"min_replicas": 0, "initial_replicas": 0, "max_replicas": maximum, **DELAYS}
-    return {"min_replicas": 1, "max_replicas": maximum, **DELAYS}
+    if not deployment.utilization:  # it starts with its first call
+        return {"min_replicas": 0, "initial_replicas": 0, "max_replicas": maximum, **SCALING_DELAYS}
+    return {"min_replicas": 1, "max_replicas": maximum, **SCALING_DELAYS}
 
 
 def _options(deployment: Deployment, layout: Layout, *, threads: int, is_single: bool) -> Options:
     """Return the options that a deployment has on a machine and in a cluster."""
     options = _on_cpu(threads)
-    if not deployment.replicas:
+    if not deployment.replicas_by_pool:
         return options
     if not deployment.is_on_cpu:
-        options["ray_actor_options"]["num_gpus"] = 1 if deployment.gpus == 1 else deployment.gpus
-    if deployment.ranks > 1:
-        options["placement_group_bundles"] = [{"CPU": REPLICA_CPUS, "GPU": 1}] * deployment.ranks
+        options["ray_actor_options"]["num_gpus"] = 1 if deployment.num_gpus == 1 else deployment.num_gpus
+    if deployment.ranks_per_replica > 1:
+        options["placement_group_bundles"] = [{"CPU": REPLICA_CPUS, "GPU": 1}] * deployment.ranks_per_replica
         options["placement_group_strategy"] = ONE_NODE
-    if deployment.ranks > 1 and not deployment.is_shared:
+    if deployment.ranks_per_replica > 1 and not deployment.is_shared:
         options["user_config"]["min_ranks"] = MIN_RANKS
-    if deployment.budget is not None:
-        _variables(options)[VAE_MEMORY] = f"{deployment.budget / 1e9:.3f}"
-    if deployment.batch is not None and deployment.batch < MAX_BATCH_SIZE:
-        options["user_config"]["batch"] = deployment.batch
+    if deployment.vae_budget_bytes is not None:
+        _variables(options)[VAE_MEMORY] = f"{deployment.vae_budget_bytes / 1e9:.3f}"
+    if deployment.max_batch_size is not None and deployment.max_batch_size < MAX_BATCH_SIZE:
+        options["user_config"]["batch"] = deployment.max_batch_size
     defaults = default_options(_served_as(deployment, layout)[1])
     accepted = accepted_calls(deployment, layout, is_single=is_single)
     if accepted != defaults["max_ongoing_requests"]:
         options["max_ongoing_requests"] = accepted
-    waiting = layout.slots * len({stage_id.family for stage_id in deployment.stage_ids})
+    waiting = layout.job_slots * len({stage_id.family for stage_id in deployment.stage_ids})
     if waiting > defaults["max_queued_requests"]:
         options["max_queued_requests"] = waiting
     return options
@@ -218,8 +217,8 @@ def accepted_calls(deployment: Deployment, layout: Layout, *, is_single: bool) -
         return DEFAULTS[SHARED]["max_ongoing_requests"] if is_single or has_rounds else MAX_BATCH_SIZE
     stage = deployment.stage_ids[0].stage
     if is_single and stage in SAMPLING_STAGES:
-        return layout.slots
-    return pool_of(stage).max_ongoing + deployment.ranks - 1
+        return layout.job_slots
+    return pool_of(stage).max_ongoing + deployment.ranks_per_replica - 1
 
 
 def _served_as(deployment: Deployment, layout: Layout) -> tuple[str, str]:
@@ -231,7 +230,7 @@ def _served_as(deployment: Deployment, layout: Layout) -> tuple[str, str]:
 
 
 def _applications(layout: Layout, options: Mapping[str, Options], *, cpu_pool: str | None) -> list[Options]:
-    args = {each["name"]: dict(each) for each in layout.families}
+    args = {each["name"]: dict(each) for each in layout.family_args}
     own: dict[str, list[Options]] = {name: [] for name in args}
     elsewhere: dict[str, list[str]] = {name: [] for name in args}
     shared: list[Options] = []

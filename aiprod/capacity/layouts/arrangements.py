@@ -34,14 +34,14 @@ MAX_SLOWDOWN = 1.002
 
 def arrangements(processes: Sequence[Process], supplies: Sequence[GPUSupply]) -> Iterator[list[Assignment]]:
     """Yield arrangements in which every process has a GPU. Some leave the slowest GPUs out."""
-    by_speed = sorted(supplies, key=lambda each: -each.speed)
+    by_speed = sorted(supplies, key=lambda each: -each.videos_per_second)
 
     def fits(group: Group, supply: GPUSupply) -> bool:
         return fit_together(group, supply.gpu_kind)
 
     def fits_with_samplers_on_fastest(group: Group, supply: GPUSupply) -> bool:
         """Return whether a group fits. A group with a sampler is allowed only on the fastest GPUs."""
-        is_slow = supply.speed < by_speed[0].speed
+        is_slow = supply.videos_per_second < by_speed[0].videos_per_second
         return fits(group, supply) and not (is_slow and any(each.is_sampler for each in group))
 
     # Strategy 1: try the fastest pool alone, then the two fastest, and so on, with each division into riders and groups.
@@ -67,7 +67,7 @@ def _beside_samplers(processes: Sequence[Process], supply: GPUSupply, allows: Pl
     The GPUs of each group become a separate node pool in the layout. Autoscaling may later give a GPU of such a pool to
     another sampler. So every pair of sampler and group gets an `Assignment`, even if it starts with 0 GPUs.
     """
-    busiest = sorted(processes, key=lambda each: -each.work)
+    busiest = sorted(processes, key=lambda each: -each.work_seconds)
     samplers = [each for each in busiest if each.is_sampler]
     others = [each for each in busiest if not each.is_sampler]
     if not samplers or not others:
@@ -76,10 +76,10 @@ def _beside_samplers(processes: Sequence[Process], supply: GPUSupply, allows: Pl
     groups = pack(others, (largest,), supply.gpu_kind)
     sampling = apportion([(each,) for each in samplers], [supply], allows)
     beside = apportion(groups, [supply], lambda group, _: allows((largest, *group), supply))
-    left = {assignment.processes: assignment.count for assignment in sampling}
+    left = {assignment.processes: assignment.gpu_count for assignment in sampling}
     assignments: list[Assignment] = []
-    for number, assignment in enumerate(sorted(beside, key=lambda assignment: -assignment.count), start=1):
-        free = assignment.count
+    for number, assignment in enumerate(sorted(beside, key=lambda assignment: -assignment.gpu_count), start=1):
+        free = assignment.gpu_count
         for sampler, gpus in left.items():
             count = min(free, gpus)
             free -= count
@@ -89,20 +89,20 @@ def _beside_samplers(processes: Sequence[Process], supply: GPUSupply, allows: Pl
 
 
 def _pool_name(supply: GPUSupply, number: int) -> str:
-    return supply.pool.name + (f"-part{number}" if number > 1 else "")
+    return supply.user_pool.name + (f"-part{number}" if number > 1 else "")
 
 
 def _divisions(processes: Sequence[Process], gpu: GPUKind) -> Iterator[tuple[Group, tuple[Group, ...]]]:
     """Yield riders and groups. Riders are the smallest processes, or the busiest."""
-    busiest = sorted(processes, key=lambda each: -each.work)
+    busiest = sorted(processes, key=lambda each: -each.work_seconds)
     smallest = sorted(processes, key=lambda each: each.min_bytes)
-    orders = (smallest, [each for each in smallest if each.work], busiest)
+    orders = (smallest, [each for each in smallest if each.work_seconds], busiest)
     chosen = (order[:count] for order in orders for count in range(len(order) + 1))
     for riders in dict.fromkeys(tuple(each for each in busiest if each in some) for some in chosen):
         if riders and not fit_together(riders, gpu):
             continue
         others = [each for each in busiest if each not in riders]
-        for apart in range(sum(each.work > 0 for each in others) + 1):
+        for apart in range(sum(each.work_seconds > 0 for each in others) + 1):
             alone = [(each,) for each in others[:apart]]
             yield riders, (*alone, *pack(others[apart:], riders, gpu))
         yield riders, tuple(pack(sorted(others, key=lambda each: -each.min_bytes), riders, gpu))
@@ -126,9 +126,9 @@ def apportion(groups: Sequence[Group], supplies: Sequence[GPUSupply], allows: Pl
     gains: dict[tuple[GPUSupply, Group], float] = {}
     for supply, group in product(supplies, groups):
         if allows(group, supply):
-            seconds = sum(each.time_on(supply.gpu_kind, math.inf).total for each in group)
+            seconds = sum(each.time_on(supply.gpu_kind, math.inf).total_seconds for each in group)
             gains[supply, group] = 1 / max(seconds, MIN_SECONDS)
-    left = {supply: supply.count for supply in supplies}
+    left = {supply: supply.gpu_count for supply in supplies}
     rates = dict.fromkeys(groups, 0.0)
     counts = Counter[tuple[GPUSupply, Group]]()
 
@@ -141,7 +141,7 @@ def apportion(groups: Sequence[Group], supplies: Sequence[GPUSupply], allows: Pl
     def homes(group: Group) -> list[GPUSupply]:
         return [supply for supply in supplies if left[supply] and (supply, group) in gains]
 
-    for group in sorted(groups, key=lambda group: (len(homes(group)), sum(each.work for each in group))):
+    for group in sorted(groups, key=lambda group: (len(homes(group)), sum(each.work_seconds for each in group))):
         if not homes(group):
             return []
         give(homes(group)[-1], group)
@@ -160,7 +160,7 @@ def _with_riders(assignments: Sequence[Assignment], riders: Group, allows: Place
             if allows((*processes, rider), assignment.supply):
                 processes = (*processes, rider)
         if processes:
-            filled.append(Assignment(assignment.supply, assignment.count, processes))
+            filled.append(Assignment(assignment.supply, assignment.gpu_count, processes))
     return filled
 
 
@@ -175,7 +175,7 @@ def _with_pools(assignments: Sequence[Assignment]) -> list[Assignment]:
     names: dict[tuple[GPUSupply, frozenset[Process], bool], str] = {}
     numbers = Counter[GPUSupply]()
     named: list[Assignment] = []
-    for assignment in sorted(assignments, key=lambda assignment: -assignment.count):
+    for assignment in sorted(assignments, key=lambda assignment: -assignment.gpu_count):
         own = [each for each in assignment.processes if homes[each] == 1]
         swaps_gpus = len(own) == 1
         staying = frozenset(assignment.processes).difference(own if swaps_gpus else ())
@@ -183,22 +183,22 @@ def _with_pools(assignments: Sequence[Assignment]) -> list[Assignment]:
         if key not in names:
             numbers[assignment.supply] += 1
             names[key] = _pool_name(assignment.supply, numbers[assignment.supply])
-        named.append(Assignment(assignment.supply, assignment.count, assignment.processes, names[key]))
+        named.append(Assignment(assignment.supply, assignment.gpu_count, assignment.processes, names[key]))
     return named
 
 
 def remove_surplus_replicas(steady_state: SteadyState) -> SteadyState:
     """Return the flow with no more replicas of light stages than their seconds ask for."""
-    longest = MAX_SLOWDOWN * steady_state.period
-    for process in sorted(steady_state.seconds, key=steady_state.seconds.__getitem__):
+    longest = MAX_SLOWDOWN * steady_state.period_seconds
+    for process in sorted(steady_state.replica_seconds, key=steady_state.replica_seconds.__getitem__):
         # A sampler keeps its GPUs, which it needs when the traffic turns to its model.
         if process.is_sampler:
             continue
         for assignments in _with_fewer(process, steady_state):
-            fewer = find_steady_state(assignments, steady_state.budgets)
-            cores = process.host_seconds / fewer.period
-            is_light = fewer.seconds[process] <= MAX_LIGHT_UTILIZATION * fewer.period and cores <= fewer.replicas(process)
-            if is_light and fewer.period <= longest:
+            fewer = find_steady_state(assignments, steady_state.budget_bytes)
+            cores = process.host_seconds / fewer.period_seconds
+            is_light = fewer.replica_seconds[process] <= MAX_LIGHT_UTILIZATION * fewer.period_seconds and cores <= fewer.replicas(process)
+            if is_light and fewer.period_seconds <= longest:
                 steady_state = fewer
                 break
     return steady_state
@@ -209,16 +209,18 @@ def _with_fewer(process: Process, steady_state: SteadyState) -> Iterator[list[As
 
     Ray chooses the GPUs within a pool, so the busiest ones are assumed.
     """
-    assignments = sorted(steady_state.assignments, key=lambda assignment: -sum(steady_state.seconds[each] for each in assignment.processes))
-    pools = dict.fromkeys(assignment.pool for assignment in reversed(assignments) if process in assignment.processes)
+    assignments = sorted(
+        steady_state.assignments, key=lambda assignment: -sum(steady_state.replica_seconds[each] for each in assignment.processes)
+    )
+    pools = dict.fromkeys(assignment.planned_pool for assignment in reversed(assignments) if process in assignment.processes)
     for count, pool in product(range(1, steady_state.replicas(process)), pools):
         left = count
         changed: list[Assignment] = []
         for assignment in assignments:
-            retained = min(left, assignment.count) if assignment.pool == pool and process in assignment.processes else 0
+            retained = min(left, assignment.gpu_count) if assignment.planned_pool == pool and process in assignment.processes else 0
             left -= retained
             others = tuple(each for each in assignment.processes if each is not process)
-            changed.append(replace(assignment, count=retained))
-            changed.append(replace(assignment, count=assignment.count - retained, processes=others))
+            changed.append(replace(assignment, gpu_count=retained))
+            changed.append(replace(assignment, gpu_count=assignment.gpu_count - retained, processes=others))
         if not left:
-            yield [assignment for assignment in changed if assignment.count and assignment.processes]
+            yield [assignment for assignment in changed if assignment.gpu_count and assignment.processes]

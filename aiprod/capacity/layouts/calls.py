@@ -6,10 +6,10 @@ The input is a rehearsal: a run of the request without weights, which counts its
 from collections.abc import Mapping, Sequence
 
 from aiprod.capacity.gpus import GPUKind
-from aiprod.capacity.layouts.costs import USUAL_BATCH, CallCost
+from aiprod.capacity.layouts.costs import USUAL_BATCH_SIZE, CallCost
 from aiprod.capacity.rehearsal.runner import Rehearsal, StageNeeds
 from aiprod.capacity.simulation.graph import sampling_of
-from aiprod.capacity.timing.exchanges import Parallelism, decoding_seconds, sharing_of
+from aiprod.capacity.timing.exchanges import Parallelism, decoding_seconds, parallelism_of
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.families.base import Family
 from aiprod_components.plan import Plan
@@ -26,7 +26,7 @@ def queued_seconds(family: Family, stage: str, needs: StageNeeds, gpu: GPUKind) 
     The result is the GPU's time, or the CPU's time to launch the kernels if that is longer. A sampling stage launches
     each kernel once for a whole batch, so its launch time is divided by the batch size.
     """
-    batch_size = USUAL_BATCH if stage in SAMPLING_STAGES and family.architecture.stages[stage].can_batch else 1
+    batch_size = USUAL_BATCH_SIZE if stage in SAMPLING_STAGES and family.architecture.stages[stage].can_batch else 1
     return max(needs.gpu_seconds(gpu), needs.launch_seconds(gpu) / batch_size)
 
 
@@ -36,15 +36,15 @@ def calls_of(plan: Plan, rehearsals: Mapping[str, Rehearsal], gpus: Sequence[GPU
     `rehearsals` has the rehearsal of each family that runs some of the plan's steps.
     """
     # How each family divides a sampler step among ranks.
-    sharings = {name: sharing_of(each.family) if with_ranks else Parallelism() for name, each in rehearsals.items()}
+    sharings = {name: parallelism_of(each.family) if with_ranks else Parallelism() for name, each in rehearsals.items()}
     calls: list[CallCost] = []
     for task, step in zip(graph_of(plan).tasks, plan.steps, strict=True):
         family = rehearsals[task.family].family
         needs = rehearsals[task.family].steps[step.name]
         sharing = sharings[task.family]
-        # The numbers of ranks, above 1, on which a call may run. `sharing.sizes` lists how many ranks a replica may have.
+        # The numbers of ranks, above 1, on which a call may run. `rank_counts` lists how many ranks a replica may have.
         # The replica may give the call all of its ranks, or only a subgroup.
-        sizes = sorted({size for count in sharing.sizes for size in subgroup_sizes(count)} - {1})
+        sizes = sorted({size for count in sharing.rank_counts for size in subgroup_sizes(count)} - {1})
         on_ranks: dict[str, dict[int, float]] = {}  # the call's relative time, by kind of GPU and by number of ranks
         # Samplers can run on several ranks, and so can the VAE decoder of a family that supports it.
         takes_ranks = task.stage in SAMPLING_STAGES or (type(step.call) is DecodeVideo and family.sharing_error(task.stage) is None)

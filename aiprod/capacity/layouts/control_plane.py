@@ -26,18 +26,18 @@ MIN_REPLICAS = 2  # so that the API survives the loss of one replica
 # An API pod runs one ingress and one dispatcher. Plan at most one such pod per this many GPUs; otherwise a tiny model
 # would get dozens of API pods for one GPU.
 GPUS_PER_API_REPLICA = 2
-HEADROOM = 2  # the API's limits allow this many times the planned throughput
+LIMIT_HEADROOM_FACTOR = 2  # the API's limits allow this many times the planned throughput
 QUEUED_SECONDS = 60  # one tenant may queue as many jobs as the layout finishes in this many seconds
-CONNECTIONS = 16  # PostgreSQL connections of each ingress and each dispatcher
+DATABASE_CONNECTIONS = 16  # to PostgreSQL, of each ingress and each dispatcher
 
 
 @dataclass(frozen=True)
 class ControlPlane:
     """Holds the planned size of the API."""
 
-    ingresses: int  # number of replicas
-    dispatchers: int  # number of replicas
-    args: dict[str, Any]  # the API's limits that must be raised above their defaults
+    ingress_replicas: int
+    dispatcher_replicas: int
+    raised_limits: dict[str, Any]  # the API's limits that must be raised above their defaults
     # The number of pods that the layout's full throughput would need. It exceeds `pods` if GPUS_PER_API_REPLICA has
     # limited the replicas, which happens if a video takes only a fraction of a second.
     wanted_pods: int
@@ -45,7 +45,7 @@ class ControlPlane:
     @property
     def pods(self) -> int:
         """The number of API pods. Each runs at most one ingress and one dispatcher."""
-        return max(self.ingresses, self.dispatchers)
+        return max(self.ingress_replicas, self.dispatcher_replicas)
 
 
 def plan_control_plane(layout: Layout) -> ControlPlane:
@@ -60,9 +60,9 @@ def plan_control_plane(layout: Layout) -> ControlPlane:
     dispatchers = _count_replicas(dispatcher_cores)
     max_replicas = max(math.ceil(gpus / GPUS_PER_API_REPLICA), MIN_REPLICAS)
     return ControlPlane(
-        ingresses=min(ingresses, max_replicas),
-        dispatchers=min(dispatchers, max_replicas),
-        args=_raised_limits(videos_per_second, slots=layout.slots),  # `slots` jobs must run at once to keep the GPUs busy
+        ingress_replicas=min(ingresses, max_replicas),
+        dispatcher_replicas=min(dispatchers, max_replicas),
+        raised_limits=_raised_limits(videos_per_second, job_slots=layout.job_slots),
         wanted_pods=max(ingresses, dispatchers),
     )
 
@@ -92,12 +92,12 @@ def _count_replicas(cores: float) -> int:
     return max(math.ceil(cores / TARGET_UTILIZATION), MIN_REPLICAS)
 
 
-def _raised_limits(rate: float, *, slots: int) -> dict[str, Any]:
+def _raised_limits(videos_per_second: float, *, job_slots: int) -> dict[str, Any]:
     """Let one tenant use the whole cluster, with one key and on one connection."""
-    queued = math.ceil(QUEUED_SECONDS * rate)
+    queued = math.ceil(QUEUED_SECONDS * videos_per_second)
     usual = QueueArgs()
     needed = {
-        "max_running": HEADROOM * slots,
+        "max_running": LIMIT_HEADROOM_FACTOR * job_slots,
         "max_queued": queued,
         "max_queued_of_all": queued * usual.max_queued_of_all // usual.max_queued,
     }
@@ -105,6 +105,6 @@ def _raised_limits(rate: float, *, slots: int) -> dict[str, Any]:
     if queue := {name: limit for name, limit in needed.items() if limit > getattr(usual, name)}:
         args["queue"] = queue
     usual_rate = parse(ApiArgs.model_fields["rate"].default)
-    if HEADROOM * rate > usual_rate.amount / usual_rate.get_expiry():
-        args["rate"] = f"{math.ceil(60 * HEADROOM * rate)}/minute"
+    if LIMIT_HEADROOM_FACTOR * videos_per_second > usual_rate.amount / usual_rate.get_expiry():
+        args["rate"] = f"{math.ceil(60 * LIMIT_HEADROOM_FACTOR * videos_per_second)}/minute"
     return args

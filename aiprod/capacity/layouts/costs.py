@@ -17,7 +17,7 @@ from aiprod_components.models.tile_choice import WORKSPACE_FACTOR
 
 # The batch size that a denoising stage is assumed to reach while its queue is full. Batching saves time, since
 # the requests of a batch share their kernel launches.
-USUAL_BATCH = 4
+USUAL_BATCH_SIZE = 4
 DATA_SHEET_SOURCE = "computed from the GPUs' data sheets, not measured"  # a value for `Costs.source`
 
 
@@ -61,33 +61,33 @@ class StageCost(Strict):
     is_on_cpu: bool = False
 
     @property
-    def weights(self) -> float:
+    def weight_bytes(self) -> float:
         return sum(self.networks.values())
 
     @property
     def min_bytes(self) -> float:
         """The minimum GPU memory that it needs, in bytes."""
-        return self.weights + self.ways[-1].working
+        return self.weight_bytes + self.ways[-1].working
 
-    def way_in(self, budget: float) -> RunMode:
-        """Return the way with the most memory that fits into `budget` bytes of working memory, or else the smallest way."""
-        return next((way for way in self.ways if WORKSPACE_FACTOR * way.working <= budget), self.ways[-1])
+    def way_in(self, budget_bytes: float) -> RunMode:
+        """Return the way with the most memory that fits into `budget_bytes` of working memory, or else the smallest way."""
+        return next((way for way in self.ways if WORKSPACE_FACTOR * way.working <= budget_bytes), self.ways[-1])
 
 
 def stage_cost(
     stage: str,
-    stored: Mapping[str, float],
+    stored_bytes: Mapping[str, float],
     ways: Iterable[RunMode],
     *,
-    resident: float,
+    resident_fraction: float,
     is_on_cpu: bool = False,
     **more: float,
 ) -> StageCost:
-    """Return the cost of a stage that keeps the `resident` fraction of its `stored` networks on the GPU."""
+    """Return the cost of a stage that keeps `resident_fraction` of each network's `stored_bytes` on the GPU."""
     return StageCost(
-        networks={name: resident * size for name, size in stored.items()},
+        networks={name: resident_fraction * size for name, size in stored_bytes.items()},
         ways=tuple(ways),
-        offloaded=offloaded_bytes(stage, sum(stored.values())) if resident < 1 else 0.0,
+        offloaded=offloaded_bytes(stage, sum(stored_bytes.values())) if resident_fraction < 1 else 0.0,
         is_on_cpu=is_on_cpu,
         **more,
     )
@@ -117,7 +117,7 @@ class CallCost(Strict):
     steps     its sampler steps
     units     its units of work
     seconds   its time on a GPU of its own, in the stage's first way
-    batched   its time per request in a batch of USUAL_BATCH, where that is less
+    batched   its time per request in a batch of USUAL_BATCH_SIZE, where that is less
     on_ranks  by number of ranks: the fraction of `seconds` that it takes on them
     host      seconds of CPU work after the GPU's
     hop       seconds to send it to its stage
@@ -176,8 +176,7 @@ class ModelCost(Strict):
         return self.args["name"]
 
     @property
-    def barred(self) -> list[str]:
-        """The args that rule out a saving."""
+    def args_that_prevent_savings(self) -> list[str]:
         given = [name for name in ("precision", "offload") if name in self.args]
         return [name for name in given if self.args[name] not in (FLOAT8, FLOAT8_PRODUCTS, GROUP_OFFLOAD)]
 

@@ -21,30 +21,36 @@ class CPUStage:
 
     stage_id: StageId
     cost: StageCost
-    seconds: float  # that it computes for an average video
-    pool: str
+    compute_seconds: float  # for an average video
+    planned_pool: str
 
     @property
     def cpu_seconds(self) -> float:
         """Its seconds together with those for encoding."""
-        return self.seconds + self.cost.host_seconds
+        return self.compute_seconds + self.cost.host_seconds
 
-    def replicas(self, period: float) -> int:
-        """Return the replicas, each with about one core, that keep up with a video every `period` seconds."""
-        return max(math.ceil((self.seconds / MAX_UTILIZATION + self.cost.host_seconds) / period), 1)
+    def replicas(self, period_seconds: float) -> int:
+        """Return the replicas, each with about one core, that keep up with a video every `period_seconds`."""
+        return max(math.ceil((self.compute_seconds / MAX_UTILIZATION + self.cost.host_seconds) / period_seconds), 1)
 
-    def deployment(self, period: float) -> Deployment:
-        count = self.replicas(period)
-        return Deployment(str(self.stage_id), (self.stage_id,), {self.pool: count}, gpus=0, busy=self.cpu_seconds / count / period)
+    def deployment(self, period_seconds: float) -> Deployment:
+        count = self.replicas(period_seconds)
+        return Deployment(
+            str(self.stage_id),
+            (self.stage_id,),
+            {self.planned_pool: count},
+            num_gpus=0,
+            utilization=self.cpu_seconds / count / period_seconds,
+        )
 
 
 def find_cpu_stages(stages: Mapping[StageId, StageCost], steady_state: SteadyState, gpu: GPUKind) -> list[CPUStage]:
     """Return the stages that no process on a GPU serves. Their declared cost counts in passes through the denoiser on `gpu`."""
-    largest_first = sorted(steady_state.assignments, key=lambda assignment: -assignment.count)
+    largest_first = sorted(steady_state.assignments, key=lambda assignment: -assignment.gpu_count)
     pools: dict[StageId, str] = {}
     for assignment in largest_first:
         for process in assignment.processes:
-            pools = dict.fromkeys(process.stages, assignment.pool) | pools
+            pools = dict.fromkeys(process.stages, assignment.planned_pool) | pools
     return [
         CPUStage(stage_id, cost, cost.ways[0].seconds[gpu.timing_key], pools[StageId(stage_id.family, "vae_decoder")])
         for stage_id, cost in stages.items()

@@ -13,7 +13,7 @@ from aiprod.capacity.plan import SEARCH_ARRIVALS, densest_part, smallest
 from aiprod.capacity.pools import Pool
 from aiprod.capacity.simulation.simulator import simulate
 from aiprod.capacity.slo import QUANTILES, Slo
-from aiprod.capacity.traffic import Columns, Traffic
+from aiprod.capacity.traffic import ArrivalColumns, Traffic
 from aiprod_components.errors import InvalidRequestError
 
 SHOWN_LOADS = (0.3, 0.6, 0.9)  # without a traffic file, latencies are reported at these fractions of the max throughput
@@ -28,8 +28,8 @@ def with_latencies(choice: LayoutChoice, costs: Costs, traffic: Traffic | None =
 
     The simulation uses `traffic`. Without it, requests arrive at random, at the rates of `SHOWN_LOADS`.
     """
-    # `source` says where the stages' times come from. Without times or without requests, nothing can be simulated.
-    if choice.source is None or not requests_of(costs):
+    # Without times or without requests, nothing can be simulated.
+    if choice.times_source is None or not requests_of(costs):
         return choice
     slo = None if choice.goal is None else choice.goal.slo
     rates = [load * choice.layout.videos_per_hour for load in SHOWN_LOADS]
@@ -39,10 +39,9 @@ def with_latencies(choice: LayoutChoice, costs: Costs, traffic: Traffic | None =
             return (simulate_traffic(costs, layout, traffic, slo),)
         return tuple(simulate_rate(costs, layout, rate, slo) for rate in rates)
 
-    # With a goal, also simulate the best alternative layout, `choice.other`, for comparison.
-    # If no alternative fits, `choice.other` is a string that says why.
-    other = () if slo is None or isinstance(choice.other, str) else latencies(choice.other)
-    return replace(choice, latencies=latencies(choice.layout), other_latencies=other)
+    # With a goal, also simulate the alternative layout, for comparison.
+    alternative_latencies = () if slo is None or choice.alternative is None else latencies(choice.alternative)
+    return replace(choice, latencies=latencies(choice.layout), alternative_latencies=alternative_latencies)
 
 
 def plan_for_goal(
@@ -66,14 +65,16 @@ def plan_for_goal(
     """
     slo.check_has_latency()
     single_gpu_choice = plan_layout(costs, pools, form=form, machine=machine)
-    if single_gpu_choice.source is None or not requests_of(costs):
+    if single_gpu_choice.times_source is None or not requests_of(costs):
         way_out = "name the report of `aiprod doctor --gpu` as the GPU of `aiprod capacity`, or leave --slo out"
         raise InvalidRequestError(f"slo: {slo} needs the seconds of these GPUs, which are not known; {way_out}", field="slo")
     groups = plan_groups(costs, pools, machine=machine, node_gpus=node_gpus)
     layouts = [_with_fixed_replicas(each) for each in (single_gpu_choice.layout, *groups) if not (only_pools and each.has_shared_group)]
     layout, goal = _best_at_highest_rate(costs, layouts, slo) if traffic is None else _best_for_traffic(costs, layouts, slo, traffic)
-    other = layouts[0] if layout.has_groups else single_gpu_choice.other
-    return with_latencies(LayoutChoice(layout, other, single_gpu_choice.source, goal=goal), costs, traffic)
+    choice = replace(single_gpu_choice, layout=layout, goal=goal)
+    if layout.has_rank_groups:
+        choice = replace(choice, alternative=layouts[0], no_alternative_reason=None)
+    return with_latencies(choice, costs, traffic)
 
 
 def simulate_traffic(costs: Costs, layout: Layout, traffic: Traffic, slo: Slo | None = None) -> Latency:
@@ -83,7 +84,7 @@ def simulate_traffic(costs: Costs, layout: Layout, traffic: Traffic, slo: Slo | 
     whole = traffic.columns()
     part = densest_part(whole)
     rate = 3600 * int(np.isinf(whole.cancelled_at).sum()) / traffic.seconds
-    return _simulate(costs, layout, replace(part, kind=classes[part.kind]), rate, slo)
+    return _simulate(costs, layout, replace(part, class_index=classes[part.class_index]), rate, slo)
 
 
 def simulate_rate(costs: Costs, layout: Layout, videos_per_hour: float, slo: Slo | None = None) -> Latency:
@@ -94,22 +95,22 @@ def simulate_rate(costs: Costs, layout: Layout, videos_per_hour: float, slo: Slo
     at = np.cumsum(gaps / gaps.mean()) * 3600 / videos_per_hour
     fractions = np.array([request.share for _, request in requests_of(costs)])
     kinds = rng.choice(len(fractions), size=count, p=fractions / fractions.sum())
-    return _simulate(costs, layout, Columns(at, kinds, np.full(count, np.inf)), videos_per_hour, slo)
+    return _simulate(costs, layout, ArrivalColumns(at, kinds, np.full(count, np.inf)), videos_per_hour, slo)
 
 
-def _simulate(costs: Costs, layout: Layout, columns: Columns, rate: float, slo: Slo | None) -> Latency:
+def _simulate(costs: Costs, layout: Layout, columns: ArrivalColumns, rate: float, slo: Slo | None) -> Latency:
     outcome = simulate(queueing_model_of(costs, layout), columns)
-    quantiles = sorted({*QUANTILES, *(slo.latency if slo else ())})
+    quantiles = sorted({*QUANTILES, *(slo.max_seconds if slo else ())})
     return Latency(rate, len(columns), outcome.quantiles(quantiles))
 
 
 def _with_fixed_replicas(layout: Layout) -> Layout:
     """Keep all replicas and nodes: a video that waits for a start would miss the goal."""
-    return replace(layout, pools=tuple(pool.model_copy(update={"min": pool.max}) for pool in layout.pools), is_fixed=True)
+    return replace(layout, pools=tuple(pool.model_copy(update={"min": pool.max}) for pool in layout.pools), has_fixed_replicas=True)
 
 
 def _errors(layout: Layout, latency: Latency, slo: Slo) -> tuple[str, ...]:
-    errors = slo.violations(latency.seconds)
+    errors = slo.violations(latency.seconds_by_quantile)
     if latency.videos_per_hour > layout.videos_per_hour:
         errors.append(f"{latency.videos_per_hour:,.0f} videos an hour arrive, and it makes {layout.videos_per_hour:,.0f}")
     return tuple(errors)
@@ -121,7 +122,7 @@ def _fastest(tried: Sequence[tuple[Layout, Latency]], slo: Slo) -> tuple[Layout,
     def miss(each: tuple[Layout, Latency]) -> tuple[float, float]:
         layout, latency = each
         load = max(latency.videos_per_hour / layout.videos_per_hour, 1)
-        return load, max(latency.seconds[quantile] / limit for quantile, limit in slo.latency.items())
+        return load, max(latency.seconds_by_quantile[quantile] / limit for quantile, limit in slo.max_seconds.items())
 
     layout, latency = min(tried, key=miss)
     return layout, Goal(slo, _errors(layout, latency, slo))
@@ -132,7 +133,7 @@ def _best_for_traffic(costs: Costs, layouts: Sequence[Layout], slo: Slo, traffic
 
     def preference(layout: Layout) -> tuple[int, int]:
         loss = max(1 - layout.videos_per_hour / layouts[0].videos_per_hour, 0)
-        return int(loss / THROUGHPUT_TOLERANCE), sum(each.ranks - 1 for each in layout.deployments)
+        return int(loss / THROUGHPUT_TOLERANCE), sum(each.ranks_per_replica - 1 for each in layout.deployments)
 
     tried: list[tuple[Layout, Latency]] = []
     for layout in sorted(layouts, key=preference):

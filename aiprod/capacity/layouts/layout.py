@@ -11,7 +11,7 @@ from aiprod.capacity.slo import Slo
 
 LayoutForm = Literal["shared", "pools"]  # "shared": all stages in one process; "pools": a deployment for each stage
 HOST_BOTTLENECK = "host"  # the value of `Layout.bottleneck` when the GPUs wait for the CPUs to encode video files
-TARGET_GPU_UTILIZATION = 0.95  # if a layout's GPUs are less busy than this, `Layout.limit` explains why
+TARGET_GPU_UTILIZATION = 0.95  # if a layout's GPUs are less busy than this, `Layout.idle_reason` explains why
 MAX_THREADS = 8  # max CPU threads of a replica that has a GPU
 
 
@@ -20,7 +20,7 @@ class Machine:
     """The CPU cores and RAM to plan with when all GPUs are in one machine. The defaults mean no limit."""
 
     cores: float = math.inf
-    ram: float = math.inf  # the bytes of RAM that weights may take
+    weights_ram_bytes: float = math.inf  # the RAM that weights may take
 
 
 class StageId(NamedTuple):
@@ -35,93 +35,64 @@ class StageId(NamedTuple):
 
 @dataclass(frozen=True)
 class Deployment:
-    """A planned Serve deployment. Each GPU runs at most one of its replicas, unless they compute on the CPU.
+    """A planned Serve deployment.
 
-    A GPU may also run replicas of other deployments. For example, a VAE decoder may borrow one of the GPUs that a
-    multi-GPU denoiser has reserved.
-
-    stage_ids    the stages that the deployment serves: the same stage of one or more families, or all stages of a
-                 shared process
-    replicas     the number of replicas, by the name of the GPU pool; empty for a stage whose weights are missing
-    gpus         Ray's `num_gpus` for a replica; 0 if the replica needs no GPU, or borrows one of a multi-GPU replica
-    busy         the fraction of the time for which a replica uses its GPU
-    gpu_indices  the GPUs that the replicas run on; the GPUs of all the user's pools are numbered consecutively
-    swaps_gpus   whether autoscaling can move a pool's GPUs between this deployment and other deployments
-    budget       the bytes of GPU memory that a VAE's tiles may take
-    batch        the max batch size that leaves enough memory for the other replicas on the same GPU
-    loaded       the bytes of weights that a replica reads when it starts
-    ranks        the number of GPUs of one replica; at each sampler step, the replica divides them among its videos
-    positions    for replicas that borrow GPUs of a multi-GPU replica: the indices of those GPUs within the node
-    is_shared    whether a replica holds several stages of a model, which compute one at a time
+    Two of its replicas never share a GPU, but replicas of different deployments may. For example, a VAE decoder may
+    borrow one of the GPUs that a multi-GPU denoiser has reserved.
     """
 
     name: str
-    stage_ids: tuple[StageId, ...]
-    replicas: Mapping[str, int]
-    gpus: float
-    busy: float
-    gpu_indices: tuple[int, ...] = ()
-    swaps_gpus: bool = False
-    budget: float | None = None
-    batch: int | None = None
-    loaded: float = 0.0
-    ranks: int = 1
-    positions: tuple[int, ...] = ()
-    is_shared: bool = False
+    stage_ids: tuple[StageId, ...]  # the same stage of one or more families, or all stages of a shared process
+    replicas_by_pool: Mapping[str, int]  # empty for a stage whose weights are missing
+    num_gpus: float  # what a replica requests from Ray; 0 if it needs no GPU, or borrows one
+    utilization: float  # the fraction of the time for which a replica uses its GPU
+    gpu_indices: tuple[int, ...] = ()  # the GPUs that the replicas run on, as indices into `Layout.gpu_kinds`
+    swaps_gpus: bool = False  # whether autoscaling can move a pool's GPUs between this deployment and others
+    vae_budget_bytes: float | None = None  # the GPU memory that a VAE's tiles may take
+    max_batch_size: int | None = None  # leaves enough memory for the other replicas on the same GPU
+    weight_bytes: float = 0.0  # what a replica reads when it starts
+    ranks_per_replica: int = 1  # one rank for each GPU; at each sampler step, a replica divides them among its videos
+    borrowed_gpu_indices: tuple[int, ...] = ()  # the GPUs that it borrows from a multi-GPU replica, numbered within their node
+    is_shared: bool = False  # whether a replica holds several stages of a model, which compute one at a time
 
     @property
-    def count(self) -> int:
-        return sum(self.replicas.values())
+    def replica_count(self) -> int:
+        return sum(self.replicas_by_pool.values())
 
     @property
     def is_on_cpu(self) -> bool:
         """Whether its replicas run on the nodes of a GPU pool, but use no GPU."""
-        return bool(self.replicas) and not self.gpus and not self.positions
+        return bool(self.replicas_by_pool) and not self.num_gpus and not self.borrowed_gpu_indices
 
 
 @dataclass(frozen=True)
 class Layout:
-    """Deployments on GPUs. All figures are computed for a queue that is never empty.
-
-    families    the args of each family, including the `options`
-    options     by family: the memory-saving options that the planner has added
-    videos      by rehearsed family: the largest video that memory is planned for
-    pools       the planned pools; each node has one GPU or one multi-GPU replica, and the CPUs and RAM that its stages need
-    gpu_kinds   the model of each GPU that the user has given, by the GPU's index
-    unused      by the user's pool: how many of its GPUs the layout leaves out
-    use         the utilization of all given GPUs, weighted by their speed
-    bottleneck  the stage that limits the throughput, or HOST_BOTTLENECK
-    limit       why `use` is below TARGET_GPU_UTILIZATION, or None
-    moves       whether weights are swapped between a GPU and RAM
-    cores       the CPU cores needed to encode the video files, and for stages without a GPU
-    slots       how many jobs must run at once to keep the GPUs busy
-    is_fixed    whether all replicas always run, without autoscaling: on one machine, and for a latency goal
-    """
+    """Deployments on GPUs. All figures are computed for a queue that is never empty."""
 
     form: LayoutForm
-    families: tuple[Mapping[str, Any], ...]
-    options: Mapping[str, Mapping[str, Any]]
-    videos: Mapping[str, str]
-    pools: tuple[Pool, ...]
-    gpu_kinds: tuple[GPUKind, ...]
-    unused: Mapping[str, int]
+    family_args: tuple[Mapping[str, Any], ...]  # including the `added_options`
+    added_options: Mapping[str, Mapping[str, Any]]  # by family: the memory-saving options that the planner has added
+    largest_videos: Mapping[str, str]  # by rehearsed family: the largest video that memory is planned for
+    pools: tuple[Pool, ...]  # the planned pools; each node has one GPU or one multi-GPU replica, and the CPUs and RAM that it needs
+    gpu_kinds: tuple[GPUKind, ...]  # one entry for each GPU that the user has given, pool after pool
+    unused_gpus: Mapping[str, int]  # by the name of the user's pool
     deployments: tuple[Deployment, ...]
     videos_per_hour: float
-    use: float
-    bottleneck: str
-    limit: str | None
-    moves: bool
-    cores: float
-    slots: int
-    is_fixed: bool = False
+    gpu_utilization: float  # of all given GPUs, weighted by their speed
+    bottleneck: str  # the stage that limits the throughput, or HOST_BOTTLENECK
+    idle_reason: str | None  # why `gpu_utilization` is below TARGET_GPU_UTILIZATION, if it is
+    swaps_weights: bool  # between a GPU and RAM
+    needed_cores: float  # to encode the video files, and for stages without a GPU
+    job_slots: int  # how many jobs must run at once to keep the GPUs busy
+    has_fixed_replicas: bool = False  # no autoscaling: on one machine, and for a latency goal
 
     @property
-    def has_groups(self) -> bool:
-        return any(each.ranks > 1 for each in self.deployments)
+    def has_rank_groups(self) -> bool:
+        return any(each.ranks_per_replica > 1 for each in self.deployments)
 
     @property
     def has_shared_group(self) -> bool:
-        return any(each.ranks > 1 and each.is_shared for each in self.deployments)
+        return any(each.ranks_per_replica > 1 and each.is_shared for each in self.deployments)
 
     @property
     def cost_per_hour(self) -> float | None:
@@ -136,34 +107,33 @@ class Layout:
 
 @dataclass(frozen=True)
 class Latency:
-    """Simulated latencies by quantile, for this many `arrivals` at a rate of `videos_per_hour`."""
+    """The simulated latencies of `arrivals` requests that come at a rate of `videos_per_hour`."""
 
     videos_per_hour: float
     arrivals: int
-    seconds: Mapping[float, float]
+    seconds_by_quantile: Mapping[float, float]
 
 
 @dataclass(frozen=True)
 class Goal:
-    """A latency goal, and the `violations` by which the layout misses it. Without a traffic file, it holds `up_to` this hourly rate."""
+    """A latency goal, and the `violations` by which the layout misses it."""
 
     slo: Slo
     violations: tuple[str, ...]
-    up_to: float | None = None
+    max_videos_per_hour: float | None = None  # the highest rate at which it holds; None if a traffic file sets the rate
 
 
 @dataclass(frozen=True)
 class LayoutChoice:
-    """The chosen layout, and the best of the other form, or the reason why that has none.
+    """The chosen layout, and an alternative for comparison.
 
-    Beside a layout with groups of ranks, the `other` is the best without.
-    `source` says where the seconds come from. Without one, only their proportions mean something.
-    With a `goal`, the `other_latencies` are for the same arrivals as the `latencies`.
+    The alternative is the best layout of the other form. If the chosen layout has groups of ranks, it is the best without them.
     """
 
     layout: Layout
-    other: Layout | str
-    source: str | None
+    alternative: Layout | None
+    times_source: str | None  # where the stages' times come from; with None, only their proportions mean something
     latencies: tuple[Latency, ...] = ()
-    other_latencies: tuple[Latency, ...] = ()
+    alternative_latencies: tuple[Latency, ...] = ()  # only with a `goal`; for the same arrivals as `latencies`
     goal: Goal | None = None
+    no_alternative_reason: str | None = None  # why no layout of the other form fits

@@ -70,7 +70,10 @@ def plan_layout(
     (other,) = found.values()
     # Times are reported only if they were measured, or if the speed of every GPU is known.
     is_timed = costs.is_measured or all(each.gpu_kind.tflops for each in supplies)
-    return LayoutChoice(chosen, other, costs.source if is_timed else None)
+    times_source = costs.source if is_timed else None
+    if isinstance(other, str):
+        return LayoutChoice(chosen, None, times_source, no_alternative_reason=other)
+    return LayoutChoice(chosen, other, times_source)
 
 
 def plan_groups(
@@ -90,16 +93,16 @@ def plan_groups(
     supplies = [_supply_of(pool, costs) for pool in with_gpus(pools)]
     if machine is not None and len(supplies) > 1:  # Ray would give a rank any kind of GPU
         return []
-    gpus = node_gpus or max(supplies, key=lambda each: each.speed).pool.gpus or 1
-    ram = math.inf if machine is None else machine.ram
+    gpus = node_gpus or max(supplies, key=lambda each: each.videos_per_second).user_pool.gpus or 1
+    ram_bytes = math.inf if machine is None else machine.weights_ram_bytes
     pooled = _best_within_ram(costs.models, supplies, "pools", machine)
     choices = [] if pooled is None else _pools_with_groups(costs.models, pooled.variants, supplies, machine, node_gpus=gpus)
     if len(costs.models) == 1 and (best := pooled or _best_within_ram(costs.models, supplies, "shared", machine)):
         sacrifice = best.variants[0].sacrifice
         groups = shared_groups(costs.models[0], supplies, sacrifice=sacrifice, node_gpus=gpus, is_one_machine=machine is not None)
         choices += [[Candidate([variant], find_steady_state(assignments)) for assignments in found] for variant, found in groups]
-    held = ([each for each in candidates if _beside(each) <= ram] for candidates in choices)
-    chosen = [_choose(candidates, shifts=False) for candidates in held if candidates]
+    held = ([each for each in candidates if _weight_bytes_in_ram(each) <= ram_bytes] for candidates in choices)
+    chosen = [_choose(candidates, traffic_may_shift=False) for candidates in held if candidates]
     return [size_layout(costs.models, each.variants, each.steady_state, supplies, machine) for each in chosen]
 
 
@@ -148,7 +151,7 @@ def _better_form(
     if sacrifices["shared"] != sacrifices["pools"]:
         return min(FORMS, key=sacrifices.__getitem__)
     # Shared processes that keep their GPUs busy do so for other requests too, which pools may not.
-    enough = TARGET_GPU_UTILIZATION if shared.use >= TARGET_GPU_UTILIZATION else 1.0
+    enough = TARGET_GPU_UTILIZATION if shared.gpu_utilization >= TARGET_GPU_UTILIZATION else 1.0
     is_slower = shared.videos_per_hour < enough * pools.videos_per_hour
     return "pools" if is_timed and is_slower else "shared"
 
@@ -160,34 +163,36 @@ def _best_within_ram(
     machine: Machine | None,
 ) -> Candidate | None:
     """Return the best candidate. Where a machine cannot feed all of its GPUs, the slowest stay idle."""
-    ram = math.inf if machine is None else machine.ram
-    left = sorted(supplies, key=lambda each: -each.speed)
+    ram_bytes = math.inf if machine is None else machine.weights_ram_bytes
+    left = sorted(supplies, key=lambda each: -each.videos_per_second)
     while left:
         is_possible = False
         for candidates in _candidates_by_sacrifice(models, left, form):
             is_possible |= bool(candidates)
-            if held := [each for each in candidates if _beside(each) <= ram]:
-                return _choose(held, shifts=machine is None and len(models) > 1)
+            if held := [each for each in candidates if _weight_bytes_in_ram(each) <= ram_bytes]:
+                return _choose(held, traffic_may_shift=machine is None and len(models) > 1)
         if not is_possible:
             break
         slowest = left.pop()
-        if slowest.count > 1:
-            left.append(replace(slowest, count=slowest.count - 1))
+        if slowest.gpu_count > 1:
+            left.append(replace(slowest, gpu_count=slowest.gpu_count - 1))
     return None
 
 
-def _beside(candidate: Candidate) -> float:
+def _weight_bytes_in_ram(candidate: Candidate) -> float:
     """Return the bytes of weights in RAM.
 
     Offloading all blocks on a single GPU is the last resort, which only the check at the start refuses.
     """
     assignments = candidate.steady_state.assignments
     is_chosen = any("offload" in each.options and not each.offloads_blocks for each in candidate.variants)
-    is_last_resort = sum(assignment.count for assignment in assignments) == 1 and not is_chosen
+    is_last_resort = sum(assignment.gpu_count for assignment in assignments) == 1 and not is_chosen
     total = 0.0
     for assignment in assignments:
         for each in assignment.processes:
-            total += assignment.count * (each.ram_weights_on(assignment.supply.gpu_kind) - (each.offloaded if is_last_resort else 0.0))
+            total += assignment.gpu_count * (
+                each.ram_weight_bytes_on(assignment.supply.gpu_kind) - (each.offloaded_bytes if is_last_resort else 0.0)
+            )
     return total
 
 
@@ -235,32 +240,38 @@ def _process_sets(stages: Mapping[StageId, StageCost], form: LayoutForm) -> Iter
         yield [shared_process(stages, [name]) for name in names]
 
 
-def _choose(candidates: Sequence[Candidate], *, shifts: bool) -> Candidate:
+def _choose(candidates: Sequence[Candidate], *, traffic_may_shift: bool) -> Candidate:
     """Return the fastest candidate, unless one that is nearly as fast serves better.
 
-    `shifts`: the traffic may shift between models, whose samplers should then have the same pools.
+    If the traffic may shift between models, their samplers should have the same pools.
     """
 
     def sampling(candidate: Candidate) -> list[Assignment]:
         return [assignment for assignment in candidate.steady_state.assignments if any(each.is_sampler for each in assignment.processes)]
 
     def has_one_speed(candidate: Candidate) -> bool:
-        return len({assignment.supply.speed for assignment in sampling(candidate)}) <= 1
+        return len({assignment.supply.videos_per_second for assignment in sampling(candidate)}) <= 1
 
     def can_shift(candidate: Candidate) -> bool:
         samplers = defaultdict[tuple[GPUSupply, str], set[Process]](set)
         for assignment in sampling(candidate):
-            samplers[assignment.supply, assignment.pool].update(each for each in assignment.processes if each.is_sampler)
+            samplers[assignment.supply, assignment.planned_pool].update(each for each in assignment.processes if each.is_sampler)
         different = {(supply, frozenset(each)) for (supply, _), each in samplers.items()}
         return len(different) == len({supply for supply, _ in samplers})
 
     def expense(candidate: Candidate) -> tuple[float, ...]:
         assignments = candidate.steady_state.assignments
         options = sum(len(each.options) for each in candidate.variants)
-        pools = len({assignment.pool for assignment in assignments})
-        return sum(assignment.count for assignment in assignments), options, pools, len(assignments), candidate.steady_state.period
+        pools = len({assignment.planned_pool for assignment in assignments})
+        return (
+            sum(assignment.gpu_count for assignment in assignments),
+            options,
+            pools,
+            len(assignments),
+            candidate.steady_state.period_seconds,
+        )
 
-    if shifts:
+    if traffic_may_shift:
         candidates = list(filter(can_shift, _reaching(FLEXIBLE_LAYOUT_FRACTION, candidates))) or candidates
     # A video that is sampled on a much slower GPU takes many times as long, for little gain.
     candidates = list(filter(has_one_speed, _reaching(TARGET_GPU_UTILIZATION, candidates))) or candidates
@@ -268,8 +279,8 @@ def _choose(candidates: Sequence[Candidate], *, shifts: bool) -> Candidate:
 
 
 def _reaching(fraction: float, candidates: Sequence[Candidate]) -> list[Candidate]:
-    shortest = min(each.steady_state.period for each in candidates)
-    return [each for each in candidates if fraction * each.steady_state.period <= shortest]
+    shortest = min(each.steady_state.period_seconds for each in candidates)
+    return [each for each in candidates if fraction * each.steady_state.period_seconds <= shortest]
 
 
 def _explain_no_fit(
@@ -287,11 +298,11 @@ def _explain_no_fit(
     if not gpu.fits(largest.min_bytes):
         problem = f"{largest.name} needs {format_bytes(largest.min_bytes)}, for which a GPU of {size} is too small"
     elif machine is not None and _best_within_ram(models, supplies, form, None):
-        ram = f"{format_bytes(machine.ram)} of RAM"
+        ram = f"{format_bytes(machine.weights_ram_bytes)} of RAM"
         problem = f"the stages need {total}, for which a GPU of {size} with {ram} is too small"
     else:
-        count = sum(each.count for each in supplies)
+        count = sum(each.gpu_count for each in supplies)
         problem = f"the stages need {total} in processes of their own, for which {count} × {size} is too small"
-    barred = dict.fromkeys(name for model in models for name in model.barred)
+    barred = dict.fromkeys(name for model in models for name in model.args_that_prevent_savings)
     without = "".join(f"leave out --arg {name}, " for name in barred)
     return f"{problem}; {without}plan for a smaller video, or use more or larger GPUs"

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 
 from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.layouts.applications import MIN_RANKS, accepted_calls
-from aiprod.capacity.layouts.costs import USUAL_BATCH, CallCost, Costs, ModelCost, RequestCost
+from aiprod.capacity.layouts.costs import USUAL_BATCH_SIZE, CallCost, Costs, ModelCost, RequestCost
 from aiprod.capacity.layouts.layout import Deployment, Layout, StageId
 from aiprod.capacity.layouts.processes import Process, divide_memory
 from aiprod.capacity.layouts.shared_group import shared_group
@@ -29,7 +29,7 @@ def queueing_model_of(costs: Costs, layout: Layout, *, seed: int = 0) -> Model:
     jobs: list[tuple[StageVisit, ...]] = []  # for each typical request: the visits that it makes
     # Some models have two transformers. With the option `split`, each is a stage, so a denoiser call becomes two
     # calls. `model.second` is the fraction of the sampling that the second transformer does.
-    second_fractions = {model.name: model.second for model in costs.models if "split" in layout.options[model.name]}
+    second_fractions = {model.name: model.second for model in costs.models if "split" in layout.added_options[model.name]}
     for model, request in requests_of(costs):
         calls = _split(request.calls, second_fractions, own=model.name)
         visits: list[StageVisit] = []
@@ -40,7 +40,7 @@ def queueing_model_of(costs: Costs, layout: Layout, *, seed: int = 0) -> Model:
         jobs.append(tuple(visits))
     # For each entry of `jobs`: the index of its video model in `costs.models`.
     families = tuple(number for number, model in enumerate(costs.models) for _ in model.requests)
-    return Model(tuple(each.queue for each in deployments), tuple(jobs), families, costs.overhead, slots=layout.slots, seed=seed)
+    return Model(tuple(each.queue for each in deployments), tuple(jobs), families, costs.overhead, job_slots=layout.job_slots, seed=seed)
 
 
 class _SimulatedDeployment:
@@ -48,31 +48,37 @@ class _SimulatedDeployment:
 
     def __init__(self, deployment: Deployment, costs: Costs, layout: Layout) -> None:
         # A variant is a model with one set of memory-saving options. Pick the variants that the layout has chosen.
-        variants = {model.name: each for model in costs.models for each in model.variants if each.options == layout.options[model.name]}
+        variants = {
+            model.name: each for model in costs.models for each in model.variants if each.options == layout.added_options[model.name]
+        }
         stages = {stage_id: variants[stage_id.family].stages[stage_id.stage] for stage_id in deployment.stage_ids}
         self.process = Process(deployment.name, stages, is_shared=deployment.is_shared)
         self._deployment = deployment
         self._layout = layout
         self._gpu = layout.gpu_kinds[0 if deployment.is_on_cpu else deployment.gpu_indices[0]]
-        self._is_shared_group = self.process.is_shared and deployment.ranks > 1  # several stages share one multi-GPU replica
+        self._is_shared_group = self.process.is_shared and deployment.ranks_per_replica > 1  # several stages share one multi-GPU replica
         if self._is_shared_group:
             (model,) = costs.models
             has_all_stages = layout.form == "shared"
-            self.process = shared_group(model, variants[model.name], self._gpu, ranks=deployment.ranks, is_whole=has_all_stages)
+            self.process = shared_group(
+                model, variants[model.name], self._gpu, ranks=deployment.ranks_per_replica, has_all_stages=has_all_stages
+            )
 
     @property
     def queue(self) -> StageQueue:
         """The deployment's queue and replicas, each replica with its GPUs and their relative speed."""
         deployment = self._deployment
-        ranks = deployment.ranks
+        ranks = deployment.ranks_per_replica
         groups = [deployment.gpu_indices[first : first + ranks] for first in range(0, len(deployment.gpu_indices), ranks)]
         speeds = {gpu: self._seconds_on(self._gpu) / self._seconds_on(gpu) for gpu in set(self._layout.gpu_kinds)}
         return StageQueue(
             deployment.name,
-            deployment.count,
-            accepts=accepted_calls(deployment, self._layout, is_single=self._layout.is_fixed and deployment.count == 1),
-            batch=1 if self._is_shared_group or deployment.is_on_cpu else deployment.batch or MAX_BATCH_SIZE,
-            seats=tuple(ReplicaGPUs(gpus, speeds[self._layout.gpu_kinds[gpus[0]]]) for gpus in groups),
+            deployment.replica_count,
+            max_ongoing_calls=accepted_calls(
+                deployment, self._layout, is_single=self._layout.has_fixed_replicas and deployment.replica_count == 1
+            ),
+            max_batch_size=1 if self._is_shared_group or deployment.is_on_cpu else deployment.max_batch_size or MAX_BATCH_SIZE,
+            replica_gpus=tuple(ReplicaGPUs(gpus, speeds[self._layout.gpu_kinds[gpus[0]]]) for gpus in groups),
             is_shared=self.process.is_shared,
             min_ranks=MIN_RANKS if ranks > 1 and not self._is_shared_group else None,
         )
@@ -85,7 +91,7 @@ class _SimulatedDeployment:
         batched = call.batched.get(gpu.timing_key, alone)
         on_ranks = {1: 1.0, **call.on_ranks.get(gpu.timing_key, {})}
         if self._is_shared_group:
-            alone = batched = call.seconds_on(gpu, ranks=self._deployment.ranks)
+            alone = batched = call.seconds_on(gpu, ranks=self._deployment.ranks_per_replica)
         if mean := cost.ways[0].seconds[gpu.timing_key]:
             streaming = gpu.copy_seconds(cost.streamed) * batched / mean
             slower = self.process.way_of(cost, gpu, self._budget_on(gpu)).seconds[gpu.timing_key] / mean
@@ -93,7 +99,7 @@ class _SimulatedDeployment:
                 on_ranks = {size: max(fraction * alone, streaming) / max(alone, streaming) for size, fraction in on_ranks.items()}
             alone = max(slower * alone, streaming)
             batched = max(slower * batched, streaming)
-        leaving = self.process.leaving(gpu) if self.process.moves_on(gpu) else {}
+        leaving = self.process.swapped_networks_on(gpu) if self.process.swaps_weights_on(gpu) else {}
         moving = tuple(name for name in cost.networks if name in leaving)
         return StageVisit(
             queue_index,
@@ -102,21 +108,21 @@ class _SimulatedDeployment:
             call.inputs,
             call.hop,
             call.steps,
-            kind=(stage_id, call.units),
-            shared=(1 - batched / alone) / (1 - 1 / USUAL_BATCH) if alone else 0.0,
-            host=call.host,
-            on_ranks=on_ranks,
+            batch_key=(stage_id, call.units),
+            per_batch_fraction=(1 - batched / alone) / (1 - 1 / USUAL_BATCH_SIZE) if alone else 0.0,
+            host_seconds=call.host,
+            time_fraction_by_ranks=on_ranks,
             stage_id=str(stage_id),
-            moving=moving,
-            load=gpu.copy_seconds(sum(leaving[name] for name in moving)),
+            swapped_networks=moving,
+            swap_in_seconds=gpu.copy_seconds(sum(leaving[name] for name in moving)),
         )
 
     def _budget_on(self, gpu: GPUKind) -> float:
-        stated = self._deployment.budget
+        stated = self._deployment.vae_budget_bytes
         return divide_memory([self.process], gpu)[self.process] if stated is None else stated
 
     def _seconds_on(self, gpu: GPUKind) -> float:
-        return max(self.process.time_on(gpu, self._budget_on(gpu)).total, MIN_SECONDS)
+        return max(self.process.time_on(gpu, self._budget_on(gpu)).total_seconds, MIN_SECONDS)
 
 
 def _split(calls: Sequence[CallCost], second_fractions: Mapping[str, float], *, own: str) -> list[CallCost]:

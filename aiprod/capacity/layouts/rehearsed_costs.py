@@ -15,7 +15,7 @@ from aiprod.capacity.layouts.variants import ModelWork, StageWork, costs_of, mak
 from aiprod.capacity.layouts.workload import TypicalRequest, plan_requests
 from aiprod.capacity.pools import Pool, with_gpus
 from aiprod.capacity.rehearsal.runner import Rehearsal
-from aiprod.capacity.timing.exchanges import Parallelism, sharing_of
+from aiprod.capacity.timing.exchanges import Parallelism, parallelism_of
 from aiprod_components.calls import DecodeTiny, DecodeVideo
 from aiprod_components.devices.vae_memory import MIN_BUDGET_BYTES, MemoryBudget
 from aiprod_components.families.base import Family
@@ -37,14 +37,14 @@ class RehearsedRequest:
 
     request: VideoRequest
     rehearsal: Rehearsal
-    fraction: float = 1.0  # this request's fraction of all requests
+    traffic_fraction: float = 1.0
     body: Mapping[str, Any] = field(default_factory=dict[str, Any])  # the JSON body that `request` was parsed from
-    others: Sequence[Rehearsal] = ()  # of the other families that run steps of its plan
+    other_rehearsals: Sequence[Rehearsal] = ()  # of the other families that run steps of its plan
 
     @property
     def rehearsals(self) -> dict[str, Rehearsal]:
         """The rehearsals of all steps, by family."""
-        return {each.family.name: each for each in (self.rehearsal, *self.others)}
+        return {each.family.name: each for each in (self.rehearsal, *self.other_rehearsals)}
 
 
 def rehearse_models(
@@ -103,12 +103,12 @@ def work_of(
     stages: dict[str, StageWork] = {}
     decoded = [*requests, *_with_vae(family, requests, gpus)]
     for stage in requests[0].rehearsal.stages:
-        needs = [(each.rehearsal.stages[stage], each.fraction) for each in requests]
+        needs = [(each.rehearsal.stages[stage], each.traffic_fraction) for each in requests]
         stages[stage] = StageWork(
-            weights=max(each.weights for each, _ in needs) / stored_fractions(family).get(stage, 1),
+            weight_bytes=max(each.weight_bytes for each, _ in needs) / stored_fractions(family).get(stage, 1),
             ways=_ways(family, stage, decoded if stage == DecodeVideo.stage else requests, gpus),
             host_seconds=sum(fraction * each.host_cpu_seconds for each, fraction in needs),
-            passes=sum(each.fraction * each.rehearsal.passes_of(stage) for each in requests),
+            forward_passes=sum(each.traffic_fraction * each.rehearsal.passes_of(stage) for each in requests),
         )
     if (encoder := stages.get("vae_encoder")) and not encoder.ways[0].working:
         # Other requests may bring an image.
@@ -118,13 +118,24 @@ def work_of(
     own = [each for each in requests if each.rehearsal.plan.family == family.name]  # for the others, it only runs some steps
     largest = max((each.request.video for each in own), key=lambda video: video.pixels)
     video = f"{largest.width}x{largest.height}x{largest.num_frames}"
-    sharing = sharing_of(family) if with_ranks else Parallelism()
+    sharing = parallelism_of(family) if with_ranks else Parallelism()
     timed = [gpu for gpu in _timed(gpus) if any(gpu.timing_key == each.timing_key for each in gpus)]
     costs = [
-        RequestCost(body=each.body, share=each.fraction, calls=calls_of(each.rehearsal.plan, each.rehearsals, timed, with_ranks=with_ranks))
+        RequestCost(
+            body=each.body, share=each.traffic_fraction, calls=calls_of(each.rehearsal.plan, each.rehearsals, timed, with_ranks=with_ranks)
+        )
         for each in own
     ]
-    return ModelWork(args, family, stages, _second_fraction(family, requests), video, tuple(costs), sharing.sizes, sharing.halved)
+    return ModelWork(
+        args,
+        family,
+        stages,
+        _second_fraction(family, requests),
+        video,
+        tuple(costs),
+        sharing.rank_counts,
+        sharing.guidance_parallel_rank_counts,
+    )
 
 
 def _with_vae(family: Family, requests: Sequence[RehearsedRequest], gpus: Sequence[GPUKind]) -> Iterator[RehearsedRequest]:
@@ -137,7 +148,7 @@ def _with_vae(family: Family, requests: Sequence[RehearsedRequest], gpus: Sequen
                 replace(step, call=DecodeVideo(**vars(step.call))) if isinstance(step.call, DecodeTiny) else step for step in plan.steps
             )
             exact = Rehearsal(family, replace(plan, steps=tuple(steps)), largest, skips_others=True)
-            yield RehearsedRequest(each.request, exact, fraction=0.0)
+            yield RehearsedRequest(each.request, exact, traffic_fraction=0.0)
 
 
 def _timed(gpus: Sequence[GPUKind]) -> list[GPUKind]:
@@ -165,13 +176,13 @@ def _ways(
 
 
 def _way_in(family: Family, budget: MemoryBudget, stage: str, requests: Sequence[RehearsedRequest], gpus: Sequence[GPUKind]) -> RunMode:
-    needs = [(each.rehearsal.needs_in(budget, stage), each.fraction) for each in requests if each.rehearsal.calls(stage)]
+    needs = [(each.rehearsal.needs_in(budget, stage), each.traffic_fraction) for each in requests if each.rehearsal.calls(stage)]
 
     def seconds_on(gpu: GPUKind) -> float:
         return sum(fraction * queued_seconds(family, stage, each, gpu) for each, fraction in needs)
 
     seconds = {gpu.timing_key: seconds_on(gpu) for gpu in _timed(gpus)}
-    return RunMode(working=max((each.working for each, _ in needs), default=0), seconds=seconds)
+    return RunMode(working=max((each.working_bytes for each, _ in needs), default=0), seconds=seconds)
 
 
 def _second_fraction(family: Family, requests: Sequence[RehearsedRequest]) -> float:
@@ -184,5 +195,5 @@ def _second_fraction(family: Family, requests: Sequence[RehearsedRequest]) -> fl
         families = {name: rehearsal.family for name, rehearsal in each.rehearsals.items()} | {family.name: split}
         for task in graph_of(plan_video(each.request, family=families[each.rehearsal.plan.family], families=families)).tasks:
             if task.family == family.name and task.stage in units:
-                units[task.stage] += each.fraction * task.units
+                units[task.stage] += each.traffic_fraction * task.units
     return units["denoiser_2"] / (sum(units.values()) or 1)

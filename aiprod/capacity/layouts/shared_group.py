@@ -34,25 +34,24 @@ class SharedGroup(Process):
 
     def fits(self, gpu: GPUKind) -> bool:
         """Return whether every rank fits on such a GPU. The first rank may swap weights, but a follower holds all of its own."""
-        # `exchange` is the bytes of NCCL's buffers, and `working` the bytes that a stage needs beyond its weights.
-        return gpu.fits(self.min_bytes) and gpu.fits(self.exchange + self.follower.weights + self.follower.working)
+        return gpu.fits(self.min_bytes) and gpu.fits(self.nccl_bytes + self.follower.weight_bytes + self.follower.working_bytes)
 
-    def time_on(self, gpu: GPUKind, budget: float) -> GPUTime:
-        """Return the GPU seconds of one video, summed over all ranks. `budget` is the working memory in bytes.
+    def time_on(self, gpu: GPUKind, budget_bytes: float) -> GPUTime:
+        """Return the GPU seconds of one video, summed over all ranks, with `budget_bytes` of working memory.
 
         For example, a video takes 10 seconds on one GPU, and 3 seconds on 4 ranks. The ranks are then occupied for
         12 GPU seconds, of which 10 count as computing and 2 as waiting.
         """
-        occupied_seconds = self.ranks * super().time_on(gpu, budget).total
+        occupied_seconds = self.ranks * super().time_on(gpu, budget_bytes).total_seconds
         return GPUTime(min(self.single_gpu_seconds, occupied_seconds), max(occupied_seconds - self.single_gpu_seconds, 0.0))
 
-    def ram_weights_on(self, gpu: GPUKind) -> float:
+    def ram_weight_bytes_on(self, gpu: GPUKind) -> float:
         """Return the bytes of weights that stay in RAM, averaged over the ranks."""
-        return self._mean(super().ram_weights_on(gpu), self.follower.ram_weights_on(gpu))
+        return self._mean(super().ram_weight_bytes_on(gpu), self.follower.ram_weight_bytes_on(gpu))
 
-    def loading_ram_on(self, gpu: GPUKind) -> float:
+    def loading_ram_bytes_on(self, gpu: GPUKind) -> float:
         """Return the bytes of RAM that loading a stage takes, averaged over the ranks."""
-        return self._mean(super().loading_ram_on(gpu), self.follower.loading_ram_on(gpu))
+        return self._mean(super().loading_ram_bytes_on(gpu), self.follower.loading_ram_bytes_on(gpu))
 
     def _budget_of(self, cost: StageCost, gpu: GPUKind) -> float:
         """Return the bytes of working memory that a stage gets for VAE tiles."""
@@ -60,17 +59,17 @@ class SharedGroup(Process):
         # the same, since it does not know whether its GPUs have NVLink.
         memory = gpu.memory_gb * 1e9 - exchange_bytes(self.ranks)
         # `own` is the weights that cannot be swapped out: this stage's, or a follower's if those are larger.
-        return budget_in_shared_process(memory, weights=self.weights, own=max(cost.weights, self.follower.weights)).planned
+        return budget_in_shared_process(memory, weights=self.weight_bytes, own=max(cost.weight_bytes, self.follower.weight_bytes)).planned
 
     def _mean(self, first: float, other: float) -> float:
         """Average over the ranks a value that is `first` on the first rank, and `other` on each follower."""
         return (first + (self.ranks - 1) * other) / self.ranks
 
 
-def shared_group(model: ModelCost, variant: Variant, gpu: GPUKind, *, ranks: int, is_whole: bool = True) -> SharedGroup:
-    """Return a model's shared process on `ranks` GPUs. With `is_whole` it has all stages; otherwise only those in MULTI_GPU_STAGES."""
+def shared_group(model: ModelCost, variant: Variant, gpu: GPUKind, *, ranks: int, has_all_stages: bool = True) -> SharedGroup:
+    """Return a model's shared process on `ranks` GPUs. Without `has_all_stages`, it has only MULTI_GPU_STAGES."""
     fractions = _time_fractions(model, gpu, ranks=ranks)
-    own = {StageId(model.name, stage): cost for stage, cost in variant.stages.items() if is_whole or stage in MULTI_GPU_STAGES}
+    own = {StageId(model.name, stage): cost for stage, cost in variant.stages.items() if has_all_stages or stage in MULTI_GPU_STAGES}
     # With guidance, each half of the ranks may run one pass. A half is a smaller group, with NCCL buffers of its own.
     groups = [ranks, ranks // 2] if ranks in model.halved else [ranks]
     # A sampler's working memory is divided by this. It is half the number of ranks, because a rank's exchanges take
@@ -81,11 +80,11 @@ def shared_group(model: ModelCost, variant: Variant, gpu: GPUKind, *, ranks: int
         for stage_id, cost in own.items()
     }
     return SharedGroup(
-        model.name if is_whole else str(next(iter(own))),
+        model.name if has_all_stages else str(next(iter(own))),
         stages,
         is_shared=True,
         ranks=ranks,
-        exchange=gpu.exchange_bytes(groups),
+        nccl_bytes=gpu.exchange_bytes(groups),
         single_gpu_seconds=sum(cost.ways[0].seconds[gpu.timing_key] for cost in own.values()),
     )
 

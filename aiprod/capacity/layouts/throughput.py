@@ -23,58 +23,48 @@ MIN_SECONDS = 1e-9  # time assumed for a stage without work
 class GPUSupply:
     """Describes the GPUs that are available in one of the user's pools."""
 
-    pool: Pool
+    user_pool: Pool
     gpu_kind: GPUKind
-    count: int
-    speed: float  # the videos per second that one such GPU would make alone, if all stages fitted in its memory
+    gpu_count: int
+    videos_per_second: float  # what one such GPU would make alone, if all stages fitted in its memory
 
 
 @dataclass(frozen=True)
 class Assignment:
-    """Assigns the same `processes` to each of `count` GPUs from one supply. A list of assignments is an "arrangement".
-
-    `pool` names the pool that these GPUs belong to in the planned layout. It may differ from the user's pool in `supply`.
-    `positions` is set only on nodes with a multi-GPU replica. It has the indices of these GPUs within their node.
-    """
+    """Assigns the same `processes` to each of `gpu_count` GPUs from one supply. A list of assignments is an "arrangement"."""
 
     supply: GPUSupply
-    count: int
+    gpu_count: int
     processes: tuple[Process, ...]
-    pool: str = ""
-    positions: tuple[int, ...] = ()
+    planned_pool: str = ""  # the name of these GPUs' pool in the layout; the planner may split one user's pool into several
+    node_gpu_indices: tuple[int, ...] = ()  # which GPUs of their node these are; set only on nodes with a multi-GPU replica
 
 
 @dataclass(frozen=True)
 class SteadyState:
-    """Describes how an arrangement (`assignments`) performs under full load. It finishes one video every `period` seconds.
-
-    budgets     by process: the bytes of working memory, beyond its weights, that it may use on each of its GPUs
-    seconds     by process: the GPU time that each of its replicas takes in one `period`
-    bottleneck  the process that limits the throughput
-    computing   the GPU capacity in use: the sum over all GPUs of `GPUSupply.speed` times the GPU's utilization
-    """
+    """Describes how an arrangement (`assignments`) performs under full load. It finishes one video every `period_seconds`."""
 
     assignments: Sequence[Assignment]
-    budgets: Mapping[Process, float]
-    seconds: Mapping[Process, float]
-    period: float
-    bottleneck: Process
-    computing: float
+    budget_bytes: Mapping[Process, float]  # the working memory, beyond its weights, that a process may use on each of its GPUs
+    replica_seconds: Mapping[Process, float]  # the GPU time that each replica of a process takes in one period
+    period_seconds: float
+    bottleneck: Process  # limits the throughput
+    used_capacity: float  # the sum over all GPUs of `GPUSupply.videos_per_second` times the GPU's utilization
 
     def replicas(self, process: Process) -> int:
-        return sum(assignment.count for assignment in self.assignments if process in assignment.processes)
+        return sum(assignment.gpu_count for assignment in self.assignments if process in assignment.processes)
 
 
-def find_steady_state(assignments: Sequence[Assignment], budgets: Mapping[Process, float] | None = None) -> SteadyState:
-    """Compute an arrangement's steady state. Without `budgets`, the processes on each GPU divide its free memory."""
-    budgets = budgets or _min_budgets(assignments)
+def find_steady_state(assignments: Sequence[Assignment], budget_bytes: Mapping[Process, float] | None = None) -> SteadyState:
+    """Compute an arrangement's steady state. Without `budget_bytes`, the processes on each GPU divide its free memory."""
+    budget_bytes = budget_bytes or _min_budgets(assignments)
     times: dict[tuple[Process, GPUSupply], GPUTime] = {}
     # The videos a second that each process could serve on the GPUs of each assignment.
     rates = defaultdict[Process, list[tuple[Assignment, float]]](list)
     for assignment in assignments:
         for process in assignment.processes:
-            time = times[process, assignment.supply] = process.time_on(assignment.supply.gpu_kind, budgets[process])
-            rates[process].append((assignment, assignment.count / max(time.total, MIN_SECONDS)))
+            time = times[process, assignment.supply] = process.time_on(assignment.supply.gpu_kind, budget_bytes[process])
+            rates[process].append((assignment, assignment.gpu_count / max(time.total_seconds, MIN_SECONDS)))
     seconds = {process: 1 / sum(rate for _, rate in own) for process, own in rates.items()}
 
     # A process's period is its own time, plus the time slices that the other processes on its GPUs take meanwhile.
@@ -85,16 +75,18 @@ def find_steady_state(assignments: Sequence[Assignment], budgets: Mapping[Proces
             fraction = rate * seconds[process]  # of the process's work, which these GPUs do
             slices = sum(min(seconds[each], seconds[process]) for each in assignment.processes)
             periods[process] += fraction * slices
-            computed += fraction * times[process, assignment.supply].computing * assignment.supply.speed
+            computed += fraction * times[process, assignment.supply].computing_seconds * assignment.supply.videos_per_second
     bottleneck = max(periods, key=periods.__getitem__)
-    period = max(periods[bottleneck], computed / sum(assignment.count * assignment.supply.speed for assignment in assignments))
-    return SteadyState(assignments, budgets, seconds, period, bottleneck, computed / period)
+    period = max(
+        periods[bottleneck], computed / sum(assignment.gpu_count * assignment.supply.videos_per_second for assignment in assignments)
+    )
+    return SteadyState(assignments, budget_bytes, seconds, period, bottleneck, computed / period)
 
 
 def _min_budgets(assignments: Sequence[Assignment]) -> dict[Process, float]:
     """Return the memory budget of each process on its fullest GPU, since its replicas have one config."""
-    budgets: dict[Process, float] = {}
+    budget_bytes: dict[Process, float] = {}
     for assignment in assignments:
         for process, budget in divide_memory(assignment.processes, assignment.supply.gpu_kind).items():
-            budgets[process] = min(budget, budgets.get(process, math.inf))
-    return budgets
+            budget_bytes[process] = min(budget, budget_bytes.get(process, math.inf))
+    return budget_bytes

@@ -43,10 +43,10 @@ class StageWork:
     The times and passes are averages per video, over all expected requests.
     """
 
-    weights: float  # bytes of weights, without FP8
+    weight_bytes: float  # without FP8
     ways: tuple[RunMode, ...]  # the ways to run the stage, each with its memory and seconds; a VAE has one per tile size
     host_seconds: float = 0.0  # CPU seconds in addition to the GPU's time
-    passes: float = 0.0  # the number of forward passes of its network
+    forward_passes: float = 0.0
 
     def scaled(self, factor: float) -> "StageWork":
         """Return a copy whose seconds and passes are multiplied by `factor`."""
@@ -54,24 +54,24 @@ class StageWork:
         for way in self.ways:
             seconds = {gpu: factor * each for gpu, each in way.seconds.items()}
             ways.append(RunMode(working=way.working, seconds=seconds))
-        return StageWork(self.weights, tuple(ways), factor * self.host_seconds, factor * self.passes)
+        return StageWork(self.weight_bytes, tuple(ways), factor * self.host_seconds, factor * self.forward_passes)
 
 
 @dataclass(frozen=True)
 class ModelWork:
     """Holds the memory and time of a model's stages, as its `args` configure it.
 
-    `costs_of` turns this into a `ModelCost`, the planner's input. The fields after `stages` are copied unchanged.
+    `costs_of` turns this into a `ModelCost`, the planner's input. It copies the values after `stages` unchanged.
     """
 
     args: Mapping[str, Any]
     family: Family
     stages: Mapping[str, StageWork]
-    second: float = 0.5  # the fraction of the sampling that `split` would move to `denoiser_2`
-    video: str | None = None  # the largest video that memory is planned for, as WIDTHxHEIGHTxFRAMES
+    second_denoiser_fraction: float = 0.5  # of the sampling, which `split` would move to `denoiser_2`
+    largest_video: str | None = None  # that memory is planned for, as WIDTHxHEIGHTxFRAMES
     requests: tuple[RequestCost, ...] = ()  # the calls of each typical request
-    ranks: tuple[int, ...] = ()  # the numbers of GPUs that a replica of the denoiser or refiner can span
-    halved: tuple[int, ...] = ()  # the values of `ranks` at which the GPUs form two halves that each run one guidance pass
+    rank_counts: tuple[int, ...] = ()  # the numbers of GPUs that a replica of the denoiser or refiner can span
+    guidance_parallel_rank_counts: tuple[int, ...] = ()  # those at which each half of the GPUs runs one guidance pass
 
 
 def make_family_for_layout(args: Mapping[str, Any]) -> Family:
@@ -133,11 +133,11 @@ def costs_of(models: Sequence[ModelWork], *, source: str | None, is_measured: bo
             args=args,
             variants=tuple(variants),
             unloaded=tuple(unloaded),
-            video=model.video,
+            video=model.largest_video,
             requests=model.requests,
-            second=model.second,
-            ranks=model.ranks,
-            halved=model.halved,
+            second=model.second_denoiser_fraction,
+            ranks=model.rank_counts,
+            halved=model.guidance_parallel_rank_counts,
         )
         costs.append(cost)
     return Costs(models=tuple(costs), source=source, is_measured=is_measured)
@@ -190,13 +190,13 @@ def _variant(
     family = with_options(model.family, options)
     works = dict(model.stages)
     if "split" in options:
-        half = replace(works["denoiser"], weights=works["denoiser"].weights / 2)
-        works["denoiser"] = half.scaled(1 - model.second)
-        works["denoiser_2"] = half.scaled(model.second)
+        half = replace(works["denoiser"], weight_bytes=works["denoiser"].weight_bytes / 2)
+        works["denoiser"] = half.scaled(1 - model.second_denoiser_fraction)
+        works["denoiser_2"] = half.scaled(model.second_denoiser_fraction)
     stages: dict[str, StageCost] = {}
     for stage in filter(works.__contains__, stages_of(family)):
         work = works[stage]
-        stored = work.weights * stored_fractions(family).get(stage, 1)
+        stored = work.weight_bytes * stored_fractions(family).get(stage, 1)
         networks: dict[str, float] = {}
         for name, fraction in _network_fractions(family, stage).items():
             key = keys.get((stage, name), f"{family.name}.{stage}.{name}")
@@ -208,10 +208,10 @@ def _variant(
             stage,
             networks,
             work.ways,
-            resident=resident_fractions(family).get(stage, 1),
+            resident_fraction=resident_fractions(family).get(stage, 1),
             is_on_cpu=declared is not None and not needs_gpu(family, stage),
             host_seconds=work.host_seconds,
-            streamed=streamed_bytes(family, stage, weights=stored, passes=work.passes),
+            streamed=streamed_bytes(family, stage, weights=stored, passes=work.forward_passes),
             buffers=HOST_BYTES if declared and declared.takes == FRAMES else buffer_bytes([stage]),
             loras=loras_on_gpu(family, stage),
             host_loras=loras_on_host(family) if stage in SAMPLING_STAGES else 0,

@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from aiprod.capacity.calibration import COMPLETED, Receipt
+from aiprod.capacity.calibration import COMPLETED_STATUS, Receipt
 from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.layouts.costs import CallCost, RunMode
 from aiprod.capacity.layouts.layout import StageId
@@ -73,7 +73,7 @@ def _plan(body: Mapping[str, Any], reader: RequestReader) -> PlannedRequest:
 
 def requests_of_traffic(traffic: Traffic) -> list[TypicalRequest]:
     """Return each distinct request with its number of arrivals. Raises InvalidRequestError if nothing arrives."""
-    arrivals = Counter[int](traffic.columns().kind.tolist())
+    arrivals = Counter[int](traffic.columns().class_index.tolist())
     if not arrivals:
         problem = f"traffic: no request arrives within its {traffic.seconds:g} seconds"
         raise InvalidRequestError(f"{problem}; make it longer", field="seconds")
@@ -86,7 +86,7 @@ def requests_of_traffic(traffic: Traffic) -> list[TypicalRequest]:
 
 def finished_jobs(jobs: Sequence[Job], models: Collection[str]) -> list[Job]:
     """Return the models' jobs that have receipts. Raises InvalidRequestError if there are none."""
-    done = [job for job in jobs if job.get("status") == COMPLETED and job.get("stages")]
+    done = [job for job in jobs if job.get("status") == COMPLETED_STATUS and job.get("stages")]
     own = [job for job in done if _model_of(job) in models]
     if not own:
         problem = f"server: none of its {len(jobs)} videos is a finished one of {', '.join(models)}"
@@ -144,7 +144,7 @@ def with_measured(model: ModelWork, seconds: Mapping[StageId, StageSeconds], gpu
         first = own.get("denoiser", StageSeconds())
         second = own["denoiser_2"]
         own["denoiser"] = StageSeconds(first.gpu + second.gpu, first.host + second.host)
-        model = replace(model, second=second.gpu / (own["denoiser"].gpu or 1))
+        model = replace(model, second_denoiser_fraction=second.gpu / (own["denoiser"].gpu or 1))
     stages = dict(model.stages)
     for stage in stages.keys() & own.keys():
         stages[stage] = _corrected(stages[stage], own[stage], gpu)
@@ -158,7 +158,7 @@ def with_measured(model: ModelWork, seconds: Mapping[StageId, StageSeconds], gpu
         if call.family is not None or call.stage not in own or not means[call.stage]:
             return call
         part = call.seconds[gpu.timing_key] / means[call.stage]
-        return _timed_call(call, gpu, seconds=part * own[call.stage].gpu, host=part * own[call.stage].host)
+        return _timed_call(call, gpu, seconds=part * own[call.stage].gpu, host_seconds=part * own[call.stage].host)
 
     return _with_calls(replace(model, stages=stages), scaled)
 
@@ -172,17 +172,17 @@ def with_times(model: ModelWork, times: Times, gpu: GPUKind) -> ModelWork:
         is_split = call.family is None and call.stage == "denoiser" and "denoiser_2" in own.keys() - model.stages.keys()
         if (time := times.stages.get(call.family or model.family.name, {}).get(call.stage)) is None or is_split:
             return call
-        call = _timed_call(call, gpu, seconds=time.seconds(call.units), host=time.host_seconds(call.units))
+        call = _timed_call(call, gpu, seconds=time.seconds(call.units), host_seconds=time.host_seconds(call.units))
         return call.model_copy(update={"spread": time.spread})
 
     return _with_calls(model, timed)
 
 
-def _timed_call(call: CallCost, gpu: GPUKind, *, seconds: float, host: float) -> CallCost:
+def _timed_call(call: CallCost, gpu: GPUKind, *, seconds: float, host_seconds: float) -> CallCost:
     """Return a call that takes this many seconds on a GPU, also in a batch. Other GPUs keep their proportion."""
     computed = call.seconds[gpu.timing_key]
     scaled = {sheet: seconds * (each / computed if computed else 1) for sheet, each in call.seconds.items()}
-    return call.model_copy(update={"seconds": scaled, "batched": {}, "host": host or call.host})
+    return call.model_copy(update={"seconds": scaled, "batched": {}, "host": host_seconds or call.host})
 
 
 def _with_calls(model: ModelWork, change: Callable[[CallCost], CallCost]) -> ModelWork:

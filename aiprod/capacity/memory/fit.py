@@ -1,7 +1,7 @@
 """Check whether each stage fits on a GPU, for `aiprod fit`. If a stage does not fit, name the options or GPUs that would help."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, replace
 from functools import reduce
 from itertools import combinations
 from typing import Any
@@ -22,85 +22,80 @@ from aiprod_components.stage_table import RESIDENT_FRACTIONS
 from aiprod_components.stages import stages_of
 
 SUGGESTED_RANKS = (2, 4, 8)  # the numbers of GPUs per replica that can be suggested
-# Options that save GPU memory. The arguments are the option's name, its value, and the stages that it affects.
-# SPLIT serves a denoiser's two transformers as two stages.
-SPLIT = MemorySaving("split", "true", ("denoiser",))
-# OFFLOAD streams a network's blocks from RAM in every pass. The keys of RESIDENT_FRACTIONS are the stages that support it.
-OFFLOAD = MemorySaving("offload", GROUP_OFFLOAD, tuple(RESIDENT_FRACTIONS))
-# PRECOMPUTE offloads what a video needs only once: the text encoder, and the layers whose only input is the noise level.
-PRECOMPUTE = MemorySaving("offload", CONDITIONING_OFFLOAD, ("text_encoder", "denoiser"))
+
+# Options that save GPU memory. Each has the option's name, its value, and the stages that it affects.
+# `split: true` serves a denoiser's two transformers as two stages.
+SPLIT_DENOISER = MemorySaving("split", "true", ("denoiser",))
+# `offload: group` keeps a network's blocks in RAM, and copies them to the GPU in every forward pass.
+OFFLOAD_BLOCKS = MemorySaving("offload", GROUP_OFFLOAD, tuple(RESIDENT_FRACTIONS))
+# `offload: conditioning` keeps in RAM only what runs once per video: the text encoder, and the denoiser's layers whose
+# only input is the noise level.
+OFFLOAD_CONDITIONING = MemorySaving("offload", CONDITIONING_OFFLOAD, ("text_encoder", "denoiser"))
 
 
 def with_saving(family: Family, saving: MemorySaving) -> Family:
     """Return a copy of the family with this option set."""
     # `saving.value` is the text that users see. The option `split` needs a real boolean instead.
-    return replace(family, options=family.options.changed(**{saving.option: True if saving is SPLIT else saving.value}))
+    return replace(family, options=family.options.changed(**{saving.option: True if saving is SPLIT_DENOISER else saving.value}))
 
 
 @dataclass(frozen=True)
 class StageFit:
-    """Says what one stage needs, and whether it fits on the chosen GPU. All sizes are bytes."""
+    """Says what one stage needs, and whether it fits on the chosen GPU."""
 
     stage: str
     needs: StageNeeds  # the memory and work that the stage's rehearsal has counted
-    peak: float  # the peak of GPU memory
-    main_memory: float  # the RAM that offloading takes
+    peak_bytes: float  # of GPU memory
+    offloaded_bytes: float  # the RAM that offloading takes
     fits: bool
     fitting_gpus: tuple[str, ...]  # names of the known GPUs that it fits on
     ways_out: tuple[str, ...]  # if the stage does not fit, what the user can change to make it fit
-    loras: float  # the LoRAs that are cached on the GPU in addition to the peak, as far as there is memory left
-    streamed: float = 0.0  # the weights that offloading copies to the GPU for one video
+    gpu_lora_bytes: float  # LoRAs that are cached in addition to the peak, as far as there is memory left
+    streamed_bytes: float = 0.0  # the weights that offloading copies to the GPU for one video
 
     def seconds(self, gpu: GPUKind) -> float:
         """Return how long the stage takes.
 
         Offloaded blocks are copied while other blocks compute, so the slower of the two counts.
         """
-        return max(self.needs.seconds(gpu), gpu.copy_seconds(self.streamed))
+        return max(self.needs.seconds(gpu), gpu.copy_seconds(self.streamed_bytes))
 
 
 @dataclass(frozen=True)
 class LoneVideo:
-    """The time of one video in a shared process while no other video waits.
+    """The time of one video in a shared process while no other video waits."""
 
-    `seconds` includes `moving_seconds`, the time to copy `moved` bytes of swapped-out weights back to the GPU.
-    """
-
-    seconds: float
-    moving_seconds: float
-    moved: float
+    seconds: float  # including `swap_seconds`
+    swap_seconds: float  # to copy swapped-out weights back to the GPU
+    swapped_bytes: float
 
 
 @dataclass(frozen=True)
 class ProcessFit:
-    """The bytes that all stages need in one process, which loads equal networks once.
+    """The memory that all stages need in one process, which loads equal networks once."""
 
-    `peak` is the GPU memory with all `weights` loaded. If that does not fit, the process swaps weights to RAM (`moves`).
-    `loras` are cached on the GPU, and `host_loras` in RAM. `waiting` is the RAM for buffered frames and uploads.
-    `main_memory` is all RAM: offloaded weights, `host_loras`, `waiting`, and the copies of swapped weights. If no
-    weights are swapped, it counts instead the largest stage while that is being loaded.
-    """
-
-    weights: float
-    peak: float
-    moves: bool
-    loras: float
-    host_loras: float
-    waiting: float
-    main_memory: float
+    weight_bytes: float
+    peak_bytes: float  # of GPU memory, with all weights loaded
+    swaps_weights: bool  # whether the peak does not fit, so that idle weights move to RAM
+    gpu_lora_bytes: float
+    host_lora_bytes: float
+    buffer_bytes: float  # of RAM, for frames and uploads
+    # All RAM: offloaded weights, LoRAs, buffers, and the copies of swapped weights. If no weights are swapped, it counts
+    # instead the largest stage while that is being loaded.
+    ram_bytes: float
 
 
 def fit(rehearsal: Rehearsal, family: Family, gpu: GPUKind) -> list[StageFit]:
     """Return for each stage whether it fits on a GPU of its own."""
 
     def fitted(stage: str, needs: StageNeeds) -> StageFit:
-        peak, main_memory = memory_of(family, stage, needs)
+        peak_bytes, ram_bytes = memory_of(family, stage, needs)
         # On a smaller GPU a VAE takes smaller tiles.
-        minimum = peak if GPUS[0].fits(peak) else memory_of(family, stage, rehearsal.needs_in(NO_BUDGET, stage))[0]
+        minimum = peak_bytes if GPUS[0].fits(peak_bytes) else memory_of(family, stage, rehearsal.needs_in(NO_BUDGET, stage))[0]
         gpus = tuple(each.name for each in GPUS if each.fits(minimum))
-        ways_out = () if gpu.fits(peak) else tuple(_ways_out(stage, needs, rehearsal, family, gpu))
-        streamed = streamed_bytes(family, stage, weights=needs.weights, passes=rehearsal.passes_of(stage))
-        return StageFit(stage, needs, peak, main_memory, gpu.fits(peak), gpus, ways_out, loras_on_gpu(family, stage), streamed)
+        ways_out = () if gpu.fits(peak_bytes) else tuple(_ways_out(stage, needs, rehearsal, family, gpu))
+        streamed = streamed_bytes(family, stage, weights=needs.weight_bytes, passes=rehearsal.passes_of(stage))
+        return StageFit(stage, needs, peak_bytes, ram_bytes, gpu.fits(peak_bytes), gpus, ways_out, loras_on_gpu(family, stage), streamed)
 
     return [fitted(stage, needs) for stage, needs in rehearsal.stages.items()]
 
@@ -110,20 +105,20 @@ def fit_together(rehearsal: Rehearsal, family: Family, gpu: GPUKind) -> ProcessF
     process = _shared_process(rehearsal, family, gpu)
     added = added_by_stage(family, rehearsal.stages)
     return ProcessFit(
-        weights=process.weights,
-        peak=process.peak_on(gpu),
-        moves=process.moves_on(gpu),
-        loras=sum(added[stage_id.stage] * cost.loras for stage_id, cost in process.stages.items()),
-        host_loras=process.host_loras,
-        waiting=process.buffers,
-        main_memory=process.ram_on(gpu),
+        weight_bytes=process.weight_bytes,
+        peak_bytes=process.peak_bytes_on(gpu),
+        swaps_weights=process.swaps_weights_on(gpu),
+        gpu_lora_bytes=sum(added[stage_id.stage] * cost.loras for stage_id, cost in process.stages.items()),
+        host_lora_bytes=process.host_lora_bytes,
+        buffer_bytes=process.buffer_bytes,
+        ram_bytes=process.ram_bytes_on(gpu),
     )
 
 
 def time_lone_video(rehearsal: Rehearsal, family: Family, gpu: GPUKind) -> LoneVideo:
     """Return what each video takes after the first, if they come one at a time. The GPU's speed must be known."""
     process = _shared_process(rehearsal, family, gpu)
-    moved = process.moved_on(gpu) if process.moves_on(gpu) else 0.0
+    moved = process.swapped_bytes_on(gpu) if process.swaps_weights_on(gpu) else 0.0
     stages = sum(max(cost.ways[0].seconds[gpu.timing_key], gpu.copy_seconds(cost.streamed)) for cost in process.stages.values())
     moving = gpu.copy_seconds(moved)
     return LoneVideo(stages + moving, moving, moved)
@@ -135,24 +130,24 @@ def _shared_process(rehearsal: Rehearsal, family: Family, gpu: GPUKind) -> Proce
     def process_with(stages: Mapping[str, StageNeeds]) -> Process:
         works: dict[str, StageWork] = {}
         for stage, needs in rehearsal.stages.items():
-            way = RunMode(working=stages[stage].working, seconds={gpu.timing_key: needs.seconds(gpu)})
-            weights = needs.weights / stored_fractions(family).get(stage, 1)
-            works[stage] = StageWork(weights, (way,), passes=rehearsal.passes_of(stage))
+            way = RunMode(working=stages[stage].working_bytes, seconds={gpu.timing_key: needs.seconds(gpu)})
+            weights = needs.weight_bytes / stored_fractions(family).get(stage, 1)
+            works[stage] = StageWork(weights, (way,), forward_passes=rehearsal.passes_of(stage))
         costs = own_costs(ModelWork({}, family, works))
         return shared_process({StageId(family.name, stage): cost for stage, cost in costs.items()}, [family.name])
 
     process = process_with(rehearsal.stages)
     decoder = rehearsal.stages.get("vae_decoder")
-    if decoder is None or not gpu.fits(process.weights) or not process.moves_on(gpu):
+    if decoder is None or not gpu.fits(process.weight_bytes) or not process.swaps_weights_on(gpu):
         return process
-    budget = budget_in_shared_process(gpu.memory_gb * 1e9, weights=process.weights, own=decoder.weights)
+    budget = budget_in_shared_process(gpu.memory_gb * 1e9, weights=process.weight_bytes, own=decoder.weight_bytes)
     return process_with({stage: rehearsal.needs_in(budget, stage) for stage in rehearsal.stages})
 
 
 def memory_of(family: Family, stage: str, needs: StageNeeds) -> tuple[float, float]:
     """Return a stage's peak GPU memory and peak RAM, in bytes."""
-    way = RunMode(working=needs.working, seconds={})
-    cost = stage_cost(stage, {stage: needs.weights}, [way], resident=resident_fractions(family).get(stage, 1))
+    way = RunMode(working=needs.working_bytes, seconds={})
+    cost = stage_cost(stage, {stage: needs.weight_bytes}, [way], resident_fraction=resident_fractions(family).get(stage, 1))
     return cost.min_bytes, cost.offloaded
 
 
@@ -171,40 +166,47 @@ def _ways_out(stage: str, needs: StageNeeds, rehearsal: Rehearsal, family: Famil
 
     def memory_with(chosen: Sequence[MemorySaving]) -> tuple[float, float]:
         # A rehearsal is the same with and without offloading.
-        rehearsed = reduce(with_saving, (each for each in chosen if each.option != OFFLOAD.option), family)
+        rehearsed = reduce(with_saving, (each for each in chosen if each.option != OFFLOAD_BLOCKS.option), family)
         changed = needs if rehearsed is family else rehearsal.needs_of(stage, rehearsed)
         return memory_of(reduce(with_saving, chosen, family), stage, changed)
 
     savings = [each for each in _savings_of(family) if stage in each.stages]
     for chosen in find_enough(savings, lambda chosen: gpu.fits(memory_with(chosen)[0])):
-        peak, main_memory = memory_with(chosen)
-        beside = f", and {format_bytes(main_memory)} of RAM" if main_memory else ""
-        yield f"{' and '.join(map(str, chosen))} ({format_bytes(peak)}{beside})"
-    peak = memory_of(family, stage, needs)[0]
+        peak_bytes, ram_bytes = memory_with(chosen)
+        beside = f", and {format_bytes(ram_bytes)} of RAM" if ram_bytes else ""
+        yield f"{' and '.join(map(str, chosen))} ({format_bytes(peak_bytes)}{beside})"
+    peak_bytes = memory_of(family, stage, needs)[0]
     possible = (count for count in SUGGESTED_RANKS if divides_tokens(family, stage, ranks=count))
-    if ranks := next((count for count in possible if gpu.fits(peak - needs.working * (1 - 1 / count))), None):
+    if ranks := next((count for count in possible if gpu.fits(peak_bytes - needs.working_bytes * (1 - 1 / count))), None):
         yield f"{ranks} GPUs for each video"
-    if larger := next((each.name for each in GPUS if each.memory_gb > gpu.memory_gb and each.fits(peak)), None):
+    if larger := next((each.name for each in GPUS if each.memory_gb > gpu.memory_gb and each.fits(peak_bytes)), None):
         yield f"a pool of {larger}"
 
 
 def _savings_of(family: Family) -> list[MemorySaving]:
     """Return the options that the family takes beside those that it has, and that save memory."""
     can_split = family.can_split and SampleRest.stage not in stages_of(family)
-    offloads = [PRECOMPUTE] * family.can_precompute + [OFFLOAD] * family.options.can_offload
-    return [*family.options.savings(), *[SPLIT] * can_split, *offloads]
+    offloads = [OFFLOAD_CONDITIONING] * family.can_precompute + [OFFLOAD_BLOCKS] * family.options.can_offload
+    return [*family.options.savings(), *[SPLIT_DENOISER] * can_split, *offloads]
 
 
 def describe_together(together: ProcessFit) -> dict[str, Any]:
-    sizes = {f"{name}_gb": round(size / 1e9, 3) for name, size in asdict(together).items() if name != "moves"}
-    return sizes | {"moves": together.moves}
+    sizes = {
+        "weights_gb": together.weight_bytes,
+        "peak_gb": together.peak_bytes,
+        "loras_gb": together.gpu_lora_bytes,
+        "host_loras_gb": together.host_lora_bytes,
+        "waiting_gb": together.buffer_bytes,
+        "main_memory_gb": together.ram_bytes,
+    }
+    return {key: round(nbytes / 1e9, 3) for key, nbytes in sizes.items()} | {"moves": together.swaps_weights}
 
 
 def describe_lone_video(video: LoneVideo) -> dict[str, float]:
     return {
         "seconds": round(video.seconds, 4),
-        "moving_seconds": round(video.moving_seconds, 4),
-        "moved_gb": round(video.moved / 1e9, 3),
+        "moving_seconds": round(video.swap_seconds, 4),
+        "moved_gb": round(video.swapped_bytes / 1e9, 3),
     }
 
 
@@ -217,17 +219,17 @@ def describe(fits: list[StageFit], gpu: GPUKind) -> list[dict[str, Any]]:
     return [
         {
             "stage": each.stage,
-            "weights_gb": round(each.needs.weights / 1e9, 3),
-            "peak_gb": round(each.peak / 1e9, 3),
-            "main_memory_gb": round(each.main_memory / 1e9, 3),
-            "loras_gb": round(each.loras / 1e9, 3),
+            "weights_gb": round(each.needs.weight_bytes / 1e9, 3),
+            "peak_gb": round(each.peak_bytes / 1e9, 3),
+            "main_memory_gb": round(each.offloaded_bytes / 1e9, 3),
+            "loras_gb": round(each.gpu_lora_bytes / 1e9, 3),
             "tflop": round(each.needs.flops / 1e12, 4),
-            "moved_gb": round(each.needs.moved / 1e9, 3),
+            "moved_gb": round(each.needs.moved_bytes / 1e9, 3),
             "launches": round(each.needs.launches),
             "seconds": known(each.seconds(gpu)),
             "card_seconds": known(each.needs.gpu_seconds(gpu)),
             "launch_seconds": known(each.needs.launch_seconds(gpu)),
-            "offload_seconds": known(gpu.copy_seconds(each.streamed)),
+            "offload_seconds": known(gpu.copy_seconds(each.streamed_bytes)),
             "host_cpu_seconds": round(each.needs.host_cpu_seconds, 2),
             "fits": each.fits,
             "cards": list(each.fitting_gpus),

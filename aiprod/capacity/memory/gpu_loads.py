@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from aiprod.capacity.gpus import GPUS, GPUKind, format_bytes
 from aiprod.capacity.layouts.processes import Process, fit_together
-from aiprod.capacity.memory.fit import OFFLOAD, find_enough, with_saving
+from aiprod.capacity.memory.fit import OFFLOAD_BLOCKS, find_enough, with_saving
 from aiprod.capacity.memory.placed_stages import Group, PlacedStage, describe_group
 from aiprod.capacity.rehearsal.runner import Rehearsal, StageNeeds, cut_after
 from aiprod.capacity.sample_requests import default_request, smallest_request
@@ -34,9 +34,9 @@ def find_refusals(family: Family, groups: Sequence[Group], gpu: GPUKind) -> Iter
         needs = _needs_of(group, family, rehearsal, gpu)
         # The lower bound counts the weights of all stages. It counts the working memory of only one replica, the largest,
         # as if no two replicas computed at once.
-        weight_bytes = sum(each.weights for each in needs.values())
+        weight_bytes = sum(each.weight_bytes for each in needs.values())
         replicas = _processes(needs)
-        max_working_bytes = max(each.working for each in replicas)
+        max_working_bytes = max(each.working_bytes for each in replicas)
         min_bytes = weight_bytes + LOWER_BOUND_FRACTION * max_working_bytes
         if min_bytes > gpu.memory_gb * 1e9:
             problem = f"{describe_group(group)}: not even the smallest video ({request.video.describe()}) fits on {_title(gpu)}"
@@ -82,7 +82,11 @@ def _needs_of(
 
 def _processes(needs: Mapping[PlacedStage, StageNeeds]) -> list[Process]:
     """Return all replicas: they compute at the same time, and PyTorch keeps what each has taken once."""
-    return [placed.process(weights=each.weights, working=each.working) for placed, each in needs.items() for _ in range(placed.replicas)]
+    return [
+        placed.process(weights=each.weight_bytes, working=each.working_bytes)
+        for placed, each in needs.items()
+        for _ in range(placed.replicas)
+    ]
 
 
 def _fits(needs: Mapping[PlacedStage, StageNeeds], gpu: GPUKind) -> bool:
@@ -108,14 +112,14 @@ def _fitting_options(group: Group, family: Family, rehearsal: Rehearsal, gpu: GP
     savings = [each for each in family.options.savings() if stages & set(each.stages)]
 
     def fits(chosen: Sequence[MemorySaving]) -> bool:
-        changed = {stage: with_saving(family, saving) for saving in chosen if saving is not OFFLOAD for stage in saving.stages}
-        fractions = family.offload_fractions if OFFLOAD in chosen else {}
+        changed = {stage: with_saving(family, saving) for saving in chosen if saving is not OFFLOAD_BLOCKS for stage in saving.stages}
+        fractions = family.offload_fractions if OFFLOAD_BLOCKS in chosen else {}
         placed = [
             replace(each, resident=fractions.get(each.stage, each.resident)) if each.family == family.name else each for each in group
         ]
         return _fits(_needs_of(placed, family, rehearsal, gpu, changed), gpu)
 
-    for offered in (savings, [*savings, OFFLOAD]) if family.options.can_offload else (savings,):
+    for offered in (savings, [*savings, OFFLOAD_BLOCKS]) if family.options.can_offload else (savings,):
         if chosen := next(find_enough(offered, fits), None):
             return " and ".join(map(str, chosen))
     return None

@@ -18,12 +18,9 @@ PROCESS_BYTES = 2e9  # RAM of one Python process with torch and CUDA; Ray's own 
 USABLE_FRACTION = 0.9
 
 
-def offloaded_bytes(stage: str, weights: float) -> float:
-    """Return the bytes of RAM that a stage takes with the option `offload: group`, which keeps its weights in RAM.
-
-    `weights` is the size of the stage's stored weights, in bytes.
-    """
-    return weights if stage == "text_encoder" else weights * (1 + PINNED_FRACTION)
+def offloaded_bytes(stage: str, stored_bytes: float) -> float:
+    """Return the bytes of RAM that a stage takes with the option `offload: group`, which keeps its weights in RAM."""
+    return stored_bytes if stage == "text_encoder" else stored_bytes * (1 + PINNED_FRACTION)
 
 
 def buffer_bytes(stages: Iterable[str]) -> int:
@@ -35,9 +32,9 @@ def buffer_bytes(stages: Iterable[str]) -> int:
     return HOST_BYTES * len({"vae_encoder", "vae_decoder"}.intersection(stages))
 
 
-def node_bytes(processes: Iterable[float]) -> float:
+def node_bytes(process_bytes: Iterable[float]) -> float:
     """Return the bytes of RAM that a node needs, given the bytes of weights and buffers in each of its processes."""
-    all_replicas = sum(PROCESS_BYTES + each for each in processes)
+    all_replicas = sum(PROCESS_BYTES + each for each in process_bytes)
     return (PROCESS_BYTES + all_replicas) / USABLE_FRACTION  # this PROCESS_BYTES is for Ray's own processes
 
 

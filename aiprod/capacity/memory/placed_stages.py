@@ -57,7 +57,7 @@ class PlacedStage:
         `weights` is the bytes of the weights. `working` is the bytes of all other GPU memory, summed over the ranks.
         """
         mode = RunMode(working=working / self.ranks, seconds={})  # no timings, since only memory matters here
-        cost = stage_cost(self.stage, {self.name: weights}, [mode], resident=self.resident)
+        cost = stage_cost(self.stage, {self.name: weights}, [mode], resident_fraction=self.resident)
         return Process(self.name, {StageId(self.family, self.stage): cost})
 
 
@@ -65,8 +65,8 @@ class WeightsInRAM(NamedTuple):
     """Holds the bytes of weights that a config keeps in a machine's RAM."""
 
     min_bytes: float  # a certain lower bound
-    waiting: float  # the estimate for weights that stay in RAM: offloaded ones, and copies of swapped ones
-    loading: float  # the additional bytes while all stages load at once
+    staying_bytes: float  # the estimate for weights that stay in RAM: offloaded ones, and copies of swapped ones
+    loading_bytes: float  # in addition, while all stages load at once
 
 
 Group = Sequence[PlacedStage]  # the stages that share one GPU
@@ -189,12 +189,12 @@ def ram_of(placed: Sequence[PlacedStage], gpu: GPUKind) -> WeightsInRAM:
         minimum += sum(each.replicas * each.added * each.weights for each in stages if each.resident < 1)
         minimum += max(staying - gpu.memory_gb * 1e9, 0) if process.is_shared else 0
         whole = min(each.processes for each in stages)
-        waiting += max(whole, 1) * process.ram_weights_on(gpu)
-        loading += whole * process.loading_ram_on(gpu)
+        waiting += max(whole, 1) * process.ram_weight_bytes_on(gpu)
+        loading += whole * process.loading_ram_bytes_on(gpu)
         if on_ranks := [each for each in stages if each.processes > whole]:
             follower = _process_of(on_ranks, is_shared=False)
-            waiting += (on_ranks[0].processes - whole) * follower.ram_weights_on(gpu)
-            loading += (on_ranks[0].processes - whole) * follower.loading_ram_on(gpu)
+            waiting += (on_ranks[0].processes - whole) * follower.ram_weight_bytes_on(gpu)
+            loading += (on_ranks[0].processes - whole) * follower.loading_ram_bytes_on(gpu)
     return WeightsInRAM(minimum, waiting, loading)
 
 

@@ -31,7 +31,7 @@ from aiprod.capacity.rehearsal.operations import (
     fuse_operations,
     is_one_kernel,
     name_of,
-    numbers_of,
+    precision_of,
 )
 from aiprod_components.devices.matmul_precision import allows_tf32
 from aiprod_components.kernels.fused import kernel_count_hook
@@ -64,9 +64,9 @@ class TensorSpec(NamedTuple):
 class CachedCounts:
     """Holds the counts of one call, so that a call with arguments of the same shapes need not run."""
 
-    peak_increase: int  # how many bytes the call's peak memory is above the memory in use at its start
+    peak_increase_bytes: int  # over the memory in use at the call's start
     operations: Counter[Operation]  # how often the call ran each kernel
-    left: Any  # what the call left behind: its result, with each tensor replaced by its `TensorSpec`
+    result_specs: Any  # the call's result, with each tensor replaced by its `TensorSpec`
 
 
 class Meter(TorchDispatchMode):
@@ -74,12 +74,12 @@ class Meter(TorchDispatchMode):
 
     # A tensor with more elements than this is not really copied to the CPU. The copy is a single zero that is broadcast to the
     # tensor's shape, so that it takes no RAM.
-    large = 2**24
+    max_copied_elements = 2**24
 
     def __init__(self) -> None:
         super().__init__()
         self.operations: Counter[Operation] = Counter()
-        self.peak = self._bytes_in_use = 0  # the most bytes in use so far, and the bytes in use now
+        self.peak_bytes = self._bytes_in_use = 0
         self._counted: dict[Hashable, CachedCounts] = {}  # keyed by the function and the shapes of its arguments
         self._counted_storages = weakref.WeakSet[torch.UntypedStorage]()  # the storages whose bytes are counted already
         self._entered: list[tuple[Token[Any], Token[Any]]] = []  # to reset the context variables that `__enter__` sets
@@ -96,8 +96,7 @@ class Meter(TorchDispatchMode):
         super().__exit__(exc_type, exc_val, exc_tb)
 
     @property
-    def taken(self) -> int:
-        """The bytes that are taken now."""
+    def bytes_in_use(self) -> int:
         return self._bytes_in_use
 
     @classmethod
@@ -108,7 +107,7 @@ class Meter(TorchDispatchMode):
         """Start counting anew, and return the bytes that are taken now."""
         self.operations.clear()
         self._counted.clear()  # networks are built with another default dtype
-        self.peak = self._bytes_in_use
+        self.peak_bytes = self._bytes_in_use
         return self._bytes_in_use
 
     @contextmanager
@@ -130,15 +129,15 @@ class Meter(TorchDispatchMode):
             (made, _), self._counted[key] = self._count(lambda: (type(network()).forward(network(), *args, **kwargs), lists))
             return made
         with self._repeating(counted):
-            for given, forms in zip(lists, counted.left[1], strict=True):
+            for given, forms in zip(lists, counted.result_specs[1], strict=True):
                 given[:] = [each if _form_of(each) == form else self._make(form) for each, form in zip(given, forms, strict=True)]
-            return self._make(counted.left[0])
+            return self._make(counted.result_specs[0])
 
     def _count_as_one(self, plain: partial[Any]) -> Any:
         """Count a fused function as one kernel. The plain form of an attention has thousands of operations, so it runs only once."""
         if (counted := self._counted.get(key := (plain.func, _key_of((plain.args, plain.keywords))))) is not None:
             with self._repeating(counted):
-                return self._make(counted.left)
+                return self._make(counted.result_specs)
         made, counted = self._count(partial(self._run_as_one, plain))
         if any(each.flops for each in counted.operations):
             self._counted[key] = counted
@@ -154,48 +153,48 @@ class Meter(TorchDispatchMode):
             self.operations = operations
         operations.update({each._replace(is_replayed=True): count for each, count in counted.operations.items()})
         operations[REPLAY] += 1
-        self._bytes_in_use += max(counted.peak_increase - self._graph_pool_bytes, 0)
-        self._graph_pool_bytes = max(counted.peak_increase, self._graph_pool_bytes)
-        self.peak = max(self.peak, self._bytes_in_use)
+        self._bytes_in_use += max(counted.peak_increase_bytes - self._graph_pool_bytes, 0)
+        self._graph_pool_bytes = max(counted.peak_increase_bytes, self._graph_pool_bytes)
+        self.peak_bytes = max(self.peak_bytes, self._bytes_in_use)
         return made
 
     def _run_as_one(self, plain: partial[Any]) -> Any:
         """The kernel reads its arguments, writes its results, and has the arithmetic of the attention in its plain form."""
-        peak = self.peak
+        peak = self.peak_bytes
         operations = self.operations
         self.operations = inside = Counter[Operation]()
         try:
             made = plain()
         finally:
             self.operations = operations
-            self.peak = max(peak, self._bytes_in_use)
+            self.peak_bytes = max(peak, self._bytes_in_use)
         read = set(_on_device((plain.args, plain.keywords)))
-        operations[fuse_operations(inside, plain.func.__name__, moved=count_bytes([*read, *_on_device(made)]))] += 1
+        operations[fuse_operations(inside, plain.func.__name__, moved_bytes=count_bytes([*read, *_on_device(made)]))] += 1
         return made
 
     def _count(self, work: Callable[[], Any]) -> tuple[Any, CachedCounts]:
         start = self._bytes_in_use
-        peak = self.peak
+        peak = self.peak_bytes
         operations = self.operations
-        self.peak = start
+        self.peak_bytes = start
         self.operations = Counter()
         try:
             made = work()
-            return made, CachedCounts(self.peak - start, self.operations, _form_of(made))
+            return made, CachedCounts(self.peak_bytes - start, self.operations, _form_of(made))
         finally:
             operations.update(self.operations)
-            self.peak = max(peak, self.peak)
+            self.peak_bytes = max(peak, self.peak_bytes)
             self.operations = operations
 
     @contextmanager
     def _repeating(self, counted: CachedCounts) -> Iterator[None]:
         """Count a call again, instead of the block that makes its results."""
-        peak = max(self.peak, self._bytes_in_use + counted.peak_increase)
+        peak = max(self.peak_bytes, self._bytes_in_use + counted.peak_increase_bytes)
         operations = self.operations
         self.operations = Counter()
         yield
         operations.update(counted.operations)
-        self.peak = peak
+        self.peak_bytes = peak
         self.operations = operations
 
     def _make(self, form: Any) -> Any:
@@ -217,13 +216,13 @@ class Meter(TorchDispatchMode):
             return self._run(func, args, given, tensors)
         if (counted := self._counted.get(key := (func, _key_of((args, given))))) is not None:
             with self._repeating(counted):
-                return args[0] if func._schema.is_mutable else self._make(counted.left)
+                return args[0] if func._schema.is_mutable else self._make(counted.result_specs)
         made, counted = self._count(lambda: self._run(func, args, given, tensors))
         if func._schema.is_mutable:
             can_repeat = made is args[0] and torch.Tag.inplace_view not in func.tags
         else:
             can_repeat = (
-                isinstance(made, Tensor) and made.is_meta and counted.peak_increase >= made.nbytes > 0 and not _shares(made, tensors)
+                isinstance(made, Tensor) and made.is_meta and counted.peak_increase_bytes >= made.nbytes > 0 and not _shares(made, tensors)
             )
         if can_repeat:
             self._counted[key] = counted
@@ -246,7 +245,7 @@ class Meter(TorchDispatchMode):
             made = self._attend(*args, **given)
         elif name == "unfold_backward":
             made = args[0].new_empty(args[1])  # PyTorch finds its size in a third of a second
-        elif tensors and (host := _leaving(name, args, given, large=self.large)) is not None:
+        elif tensors and (host := _leaving(name, args, given, max_elements=self.max_copied_elements)) is not None:
             return host
         else:
             if not is_one_kernel(func):
@@ -263,7 +262,7 @@ class Meter(TorchDispatchMode):
         # On CUDA the result has the layout of the queries, so joining its heads copies nothing.
         made = torch.empty_like(q) if q.shape[-1] == v.shape[-1] else q.new_empty((*q.shape[:-1], v.shape[-1]))
         if attn_mask is not None and attn_mask.dtype == torch.bool:
-            self.peak = max(self.peak, self._bytes_in_use + made.nbytes + attn_mask.numel() * q.element_size())
+            self.peak_bytes = max(self.peak_bytes, self._bytes_in_use + made.nbytes + attn_mask.numel() * q.element_size())
         return made
 
     def _convolve_as_onednn(self, given: Tensor, weight: Tensor, bias: Tensor | None, *settings: Any) -> Tensor:
@@ -273,7 +272,7 @@ class Meter(TorchDispatchMode):
         args = (given, weight, bias, stride, padding, dilation, False, [0], groups)
         made = torch.empty_like(convolve(*args), memory_format=onednn.layout_of(given, weight))
         self._note(convolve, args, {}, list(_on_device(args)), made)
-        self.peak = max(self.peak, self._bytes_in_use + onednn.workspace(given, weight, made))
+        self.peak_bytes = max(self.peak_bytes, self._bytes_in_use + onednn.workspace(given, weight, made))
         return made
 
     def _note(self, func: Any, args: Sequence[Any], kwargs: Mapping[str, Any], given: list[Tensor], result: Any) -> None:
@@ -288,7 +287,7 @@ class Meter(TorchDispatchMode):
         inputs = {key: value for key, value in kwargs.items() if key != "out"}
         read = _on_device((args[1:] if name == "copy_" else args, inputs))
         flops = count_flops(func, args, kwargs, result)
-        numbers = numbers_of(name, made[0].dtype, allows_tf32=allows_tf32())
+        numbers = precision_of(name, made[0].dtype, allows_tf32=allows_tf32())
         self.operations[Operation(flops, count_bytes([*read, *made]), name, numbers, backend_of(name, args, kwargs))] += 1
 
     def _track(self, storage: torch.UntypedStorage) -> None:
@@ -297,7 +296,7 @@ class Meter(TorchDispatchMode):
         self._counted_storages.add(storage)
         size = storage.nbytes()
         self._bytes_in_use += size
-        self.peak = max(self.peak, self._bytes_in_use)
+        self.peak_bytes = max(self.peak_bytes, self._bytes_in_use)
         weakref.finalize(storage, self._free, size)
 
     def _free(self, size: int) -> None:
@@ -339,7 +338,7 @@ def _key_of(value: Any) -> Hashable:
     return type(value), value  # 1 and 1.0 give other dtypes
 
 
-def _leaving(name: str, args: Sequence[Any], kwargs: Mapping[str, Any], *, large: int) -> Tensor | None:
+def _leaving(name: str, args: Sequence[Any], kwargs: Mapping[str, Any], *, max_elements: int) -> Tensor | None:
     """Return what a copy from the device to the host gives: zeros (None: this is no such copy)."""
     if name == "copy_":
         target, source = args[:2]
@@ -349,6 +348,6 @@ def _leaving(name: str, args: Sequence[Any], kwargs: Mapping[str, Any], *, large
         return None
     source = args[0]
     dtype = next((each for each in (*args, *kwargs.values()) if isinstance(each, torch.dtype)), source.dtype)
-    if source.numel() > large:
+    if source.numel() > max_elements:
         return torch.zeros((), dtype=dtype).expand(source.shape)
     return torch.zeros(source.shape, dtype=dtype)

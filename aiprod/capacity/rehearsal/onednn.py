@@ -7,7 +7,7 @@ oneDNN copies tensors with another layout into this blocked layout, and frees th
 import torch
 from torch import Tensor
 
-BLOCK = 16 if torch.backends.cpu.get_cpu_capability() == "AVX512" else 8  # float32 values per vector register
+BLOCK_CHANNELS = 16 if torch.backends.cpu.get_cpu_capability() == "AVX512" else 8  # float32 values per vector register
 
 
 def layout_of(inputs: Tensor, weight: Tensor) -> torch.memory_format:
@@ -22,19 +22,19 @@ def workspace(inputs: Tensor, weight: Tensor, result: Tensor) -> int:
     layout = layout_of(inputs, weight)
     # PyTorch first copies the input and the weights into that format, unless they have it already.
     converted = sum(each.nbytes for each in (inputs, weight) if not each.is_contiguous(memory_format=layout))
-    # `_blocked(tensor, *axes)` is the size of a copy whose channel axes are blocked. A weight has output channels on
+    # `_blocked_bytes(tensor, *axes)` is the size of a copy whose channel axes are blocked. A weight has output channels on
     # axis 0 and input channels on axis 1. The input and the result have their channels on axis 1.
     if layout == torch.channels_last_3d:  # oneDNN uses input and result in place, and copies only the weights
-        return converted + _blocked(weight, 0)
+        return converted + _blocked_bytes(weight, 0)
     # Otherwise it makes blocked copies of input and weights. An input with fewer channels than a block needs no copy.
-    copies = _blocked(weight, 0) if inputs.shape[1] < BLOCK else _blocked(inputs, 1) + _blocked(weight, 0, 1)
+    copies = _blocked_bytes(weight, 0) if inputs.shape[1] < BLOCK_CHANNELS else _blocked_bytes(inputs, 1) + _blocked_bytes(weight, 0, 1)
     # The result is computed in a blocked buffer too. The result's own tensor is allocated only after the copies are
     # freed. So the copies add to the peak only by the amount that they exceed the result's size.
-    return max(converted + copies - result.nbytes, 0) + _blocked(result, 1)
+    return max(converted + copies - result.nbytes, 0) + _blocked_bytes(result, 1)
 
 
-def _blocked(tensor: Tensor, *axes: int) -> int:
-    """Return the bytes of a copy in which these axes are padded to a multiple of BLOCK."""
-    # `-size % BLOCK` is the distance from `size` up to the next multiple of BLOCK.
-    shape = torch.Size(size + -size % BLOCK if axis in axes else size for axis, size in enumerate(tensor.shape))
+def _blocked_bytes(tensor: Tensor, *axes: int) -> int:
+    """Return the bytes of a copy in which these axes are padded to a multiple of BLOCK_CHANNELS."""
+    # `-size % BLOCK_CHANNELS` is the distance from `size` up to the next multiple of BLOCK_CHANNELS.
+    shape = torch.Size(size + -size % BLOCK_CHANNELS if axis in axes else size for axis, size in enumerate(tensor.shape))
     return shape.numel() * tensor.element_size()

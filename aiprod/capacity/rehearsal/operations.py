@@ -19,9 +19,9 @@ class Operation(NamedTuple):
     """Describes one GPU kernel."""
 
     flops: int  # FLOPs of a matmul, convolution or attention; 0 for any other kernel
-    moved: int  # the bytes that the kernel reads and writes
+    moved_bytes: int  # that the kernel reads and writes
     name: str = ""  # the name of the PyTorch operation
-    numbers: Precision = "16 bits"  # the number format in which the kernel computes
+    precision: Precision = "16 bits"
     backend: str = DEFAULT_BACKEND  # the attention backend; it matters only for attention
     is_fused: bool = False  # it is one of our fused Triton kernels
     is_replayed: bool = False  # it is part of a CUDA graph, so the CPU does not launch it separately
@@ -41,29 +41,31 @@ class Operation(NamedTuple):
         """Return how long the kernel takes on a GPU, or nan if the GPU's speed is unknown."""
         if gpu.speeds is None:
             return math.nan
-        return gpu.speeds.on_gpu(self.kind, flops=self.flops, moved=self.moved, numbers=self.numbers, backend=self.backend)
+        return gpu.speeds.kernel_seconds(
+            self.kind, flops=self.flops, moved_bytes=self.moved_bytes, precision=self.precision, backend=self.backend
+        )
 
     def launch_seconds(self, gpu: GPUKind) -> float:
         """Return how long the CPU takes to launch the kernel."""
         if gpu.speeds is None:
             return math.nan
-        return 0.0 if self.is_replayed else gpu.speeds.on_host(is_fused=self.is_fused)
+        return 0.0 if self.is_replayed else gpu.speeds.host_seconds(is_fused=self.is_fused)
 
 
 # The launch of one transformer block's CUDA graph. It takes as much CPU time as the launch of a fused kernel.
 REPLAY = Operation(0, 0, "replay", is_fused=True)
 
 
-def fuse_operations(plain: Mapping[Operation, int], name: str, *, moved: int) -> Operation:
+def fuse_operations(plain: Mapping[Operation, int], name: str, *, moved_bytes: int) -> Operation:
     """Return the fused Triton kernel that replaces several operations. Only the FLOPs of attention are counted.
 
     `plain` maps each replaced operation to the number of times that it runs.
     """
     attentions = {each: count for each, count in plain.items() if each.kind == "attention"}
     if not attentions:
-        return Operation(0, moved, name, is_fused=True)
+        return Operation(0, moved_bytes, name, is_fused=True)
     flops = sum(each.flops * count for each, count in attentions.items())
-    return Operation(flops, moved, name, next(iter(attentions)).numbers, TRITON_BACKEND, is_fused=True)
+    return Operation(flops, moved_bytes, name, next(iter(attentions)).precision, TRITON_BACKEND, is_fused=True)
 
 
 def _attention_flops(args: Sequence[Any], result: Tensor) -> int:
@@ -76,12 +78,12 @@ def _product_flops(args: Sequence[Any], result: Tensor) -> int:
 
 
 # The products for which PyTorch has no formula.
-FORMULAS: Mapping[str, Callable[[Sequence[Any], Tensor], int]] = {
+FLOP_FORMULAS: Mapping[str, Callable[[Sequence[Any], Tensor], int]] = {
     ATTENTION: _attention_flops,
     **dict.fromkeys(("linear", "addmm_", "baddbmm_", "_addmm_activation"), _product_flops),
 }
 # One kernel each on CUDA, although the meta device would take them apart.
-WHOLE = {"rms_norm", "layer_norm", "silu", "silu_", "gelu"}
+SINGLE_KERNEL_OPS = {"rms_norm", "layer_norm", "silu", "silu_", "gelu"}
 
 
 def name_of(func: Any) -> str:
@@ -91,13 +93,13 @@ def name_of(func: Any) -> str:
 def is_one_kernel(func: Any) -> bool:
     """Return whether an operation is counted whole, even where PyTorch can decompose it."""
     name = name_of(func)
-    is_product = name in FORMULAS or func._overloadpacket in flop_registry
-    return is_product or name in WHOLE or "upsample" in name
+    is_product = name in FLOP_FORMULAS or func._overloadpacket in flop_registry
+    return is_product or name in SINGLE_KERNEL_OPS or "upsample" in name
 
 
 def count_flops(func: Any, args: Sequence[Any], kwargs: Mapping[str, Any], result: Any) -> int:
     """Return the floating-point operations of a product, and 0 for any other operation. `result` is its whole result."""
-    if (own := FORMULAS.get(name_of(func))) is not None:
+    if (own := FLOP_FORMULAS.get(name_of(func))) is not None:
         return own(args, result)
     formula = flop_registry.get(func._overloadpacket)
     return 0 if formula is None else int(formula(*args, **kwargs, out_val=result))
@@ -118,7 +120,7 @@ def backend_of(name: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str
     return MASKED_BACKEND if name == ATTENTION and any(mask is not None for mask in masks) else DEFAULT_BACKEND
 
 
-def numbers_of(name: str, dtype: torch.dtype, *, allows_tf32: bool) -> Precision:
+def precision_of(name: str, dtype: torch.dtype, *, allows_tf32: bool) -> Precision:
     """Return the precision in which a GPU computes a matmul or convolution whose result has this dtype.
 
     PyTorch convolves float32 as TF32. It multiplies matrices so only where a stage allows it.

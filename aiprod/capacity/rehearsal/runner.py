@@ -47,24 +47,24 @@ BACKENDS: Mapping[str, str] = {"flash3": "flash3", "flash": "flash", "xformers":
 class StageNeeds:
     """The memory and the work that a stage needs."""
 
-    weights: int  # bytes
-    peak: int  # bytes at the peak of memory, including the weights
+    weight_bytes: int
+    peak_bytes: int  # including the weights
     operations: Mapping[Operation, float] = field(default_factory=dict[Operation, float])  # how often each kernel runs
     host_cpu_seconds: float = 0.0  # CPU time for encoding and storing frames
 
     @property
-    def working(self) -> int:
+    def working_bytes(self) -> int:
         """The peak bytes beyond the weights."""
-        return self.peak - self.weights
+        return self.peak_bytes - self.weight_bytes
 
     @cached_property
     def flops(self) -> float:
         return sum(each.flops * count for each, count in self.operations.items())
 
     @cached_property
-    def moved(self) -> float:
+    def moved_bytes(self) -> float:
         """The bytes that kernels other than matrix products read and write."""
-        return sum(each.moved * count for each, count in self.operations.items() if not each.flops)
+        return sum(each.moved_bytes * count for each, count in self.operations.items() if not each.flops)
 
     @cached_property
     def launches(self) -> float:
@@ -88,7 +88,7 @@ class StageNeeds:
         operations = Counter(dict(self.operations))
         operations.update(dict(other.operations))
         host = self.host_cpu_seconds + other.host_cpu_seconds
-        return StageNeeds(max(self.weights, other.weights), max(self.peak, other.peak), operations, host)
+        return StageNeeds(max(self.weight_bytes, other.weight_bytes), max(self.peak_bytes, other.peak_bytes), operations, host)
 
 
 class Rehearsal:
@@ -251,9 +251,9 @@ def rehearse(family: Family, call: Call[Any], *, backend: str = DEFAULT_BACKEND)
     if call.stage in SAMPLING_STAGES:
         operations = _with_backend(operations, backend)
     loras = sum(family.lora(use.name).path.stat().st_size for use in getattr(short, "loras", ()))
-    weights = loras + (loaded if short.stage == call.stage else _prepare(family, call.stage)[1]).weights
-    placed_loras = min(loras, max(meter.taken - loaded.weights, 0))  # they count as weights
-    working = meter.peak - loaded.weights - placed_loras
+    weights = loras + (loaded if short.stage == call.stage else _prepare(family, call.stage)[1]).weight_bytes
+    placed_loras = min(loras, max(meter.bytes_in_use - loaded.weight_bytes, 0))  # they count as weights
+    working = meter.peak_bytes - loaded.weight_bytes - placed_loras
     pixels = call.video.pixels if isinstance(call, DecodeVideo) and call.container != RAW_FRAMES else 0  # those that it encodes
     return StageNeeds(weights, weights + working, operations, pixels * CPU_SECONDS_PER_PIXEL), made
 

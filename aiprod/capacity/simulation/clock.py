@@ -29,17 +29,16 @@ class Clock:
         self._sequence_numbers = count()  # break ties between events at the same reading
         self._cores_in_demand = 0.0
         self._speed = 1.0  # of this clock, relative to the global time
-        # The clock's reading when its speed last changed, and the global time of that change.
-        self._reading = 0.0
-        self._since = 0.0
+        self._reading_at_change = 0.0
+        self._speed_changed_at = 0.0
 
     def read(self, now: float) -> float:
         """Return the clock's reading at the global time `now`."""
-        return self._reading + (now - self._since) * self._speed
+        return self._reading_at_change + (now - self._speed_changed_at) * self._speed
 
     def due(self) -> float:
         """Return the global time of the next event, if the speed stays as it is."""
-        return self._since + (self.events[0][0] - self._reading) / self._speed if self.events else inf
+        return self._speed_changed_at + (self.events[0][0] - self._reading_at_change) / self._speed if self.events else inf
 
     def at(self, reading: float, callback: Callback, subject: Any) -> None:
         """Schedule `callback(subject, now)` for when the clock shows `reading`."""
@@ -61,8 +60,8 @@ class Clock:
     def want(self, threads: float, now: float) -> None:
         """Add `threads` to the cores in demand, or release cores with a negative number. This changes the clock's speed."""
         if self._machine is not None:
-            self._reading = self.read(now)
-            self._since = now
+            self._reading_at_change = self.read(now)
+            self._speed_changed_at = now
             self._cores_in_demand += threads
             self._speed = self._machine.pace(self._cores_in_demand)
 
@@ -82,18 +81,18 @@ class GPUClock:
         self._gpus = gpus
         self._full_speed = speed  # while it has its GPUs to itself
         self._speed = speed
-        self._reading = 0.0
-        self._since = 0.0
+        self._reading_at_change = 0.0
+        self._speed_changed_at = 0.0
         self._event: tuple[float, Callback, Any] | None = None
         self._version = 0  # counts reschedulings, so that outdated events on `base` are ignored
 
     def read(self, now: float) -> float:
-        return self._reading + (now - self._since) * self._speed
+        return self._reading_at_change + (now - self._speed_changed_at) * self._speed
 
     def at(self, reading: float, callback: Callback, subject: Any) -> None:
         self._event = reading, callback, subject
         self._version += 1
-        self._base.at(self._since + (reading - self._reading) / self._speed, self._happen, self._version)
+        self._base.at(self._speed_changed_at + (reading - self._reading_at_change) / self._speed, self._happen, self._version)
 
     def want(self, threads: float, now: float) -> None:
         """Take a slice of each GPU, or with a negative number give it back."""
@@ -109,8 +108,8 @@ class GPUClock:
     def _set_pace(self, now: float) -> None:
         pace = self._full_speed / max(map(len, self._gpus))
         if pace != self._speed:
-            self._reading = self.read(now)
-            self._since = now
+            self._reading_at_change = self.read(now)
+            self._speed_changed_at = now
             self._speed = pace
             if self._event is not None:
                 self.at(*self._event)

@@ -66,16 +66,18 @@ class RankGroups(Replicas):
         if not replica.calls:
             super()._go_on(replica, now)
             return
-        count = len(self._stage_queue.seats[replica.number].gpu_indices)
+        count = len(self._stage_queue.replica_gpus[replica.number].gpu_indices)
         calls = [self._ranked[call] for call in replica.calls]
         for each in calls:
-            left = each.call.left - self._steps_done(each.call, now)
-            each.expected = each.call.expected * left / each.call.left * each.call.visit.on_ranks[count]
+            left = each.call.steps_left - self._steps_done(each.call, now)
+            each.expected = each.call.expected * left / each.call.steps_left * each.call.visit.time_fraction_by_ranks[count]
         starting, _ = assign_ranks(calls, NO_HISTORY, count=count, now=now)
         for each, ranks in starting:
             call = each.call
             each.ranks = ranks
-            each.task = self._begin(replica, [call], call.left, call.step_seconds * call.visit.on_ranks[len(ranks)], now, ranks)
+            each.task = self._begin(
+                replica, [call], call.steps_left, call.step_seconds * call.visit.time_fraction_by_ranks[len(ranks)], now, ranks
+            )
         allotted = dict(divide_ranks(calls, NO_HISTORY, count=count, now=now)) if len(calls) > 1 else {calls[0]: count}
         tasks = {each: each.task for each in calls if each.task is not None}
         is_settled = allotted == {each: len(each.ranks) for each in tasks}
@@ -95,7 +97,7 @@ class RankGroups(Replicas):
         super()._stop(task, steps, now)
         (call,) = task.calls
         self._ranked[call].task = None
-        if not call.left:
+        if not call.steps_left:
             del self._ranked[call]
 
 

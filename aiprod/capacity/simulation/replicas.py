@@ -29,15 +29,15 @@ class Call:
     """One call of a job to a stage, while it is simulated."""
 
     job: Any
-    number: int  # the index of this call among its job's calls
+    visit_index: int  # among its job's visits
     visit: StageVisit  # the queueing model's description of this call, with its mean duration and its number of steps
-    left: int  # sampler steps that remain
+    steps_left: int  # sampler steps
     step_seconds: float  # the duration of each step, drawn at random for this call
-    begun: float = 0.0  # when a dispatcher began to run its job
-    rest: float = 0.0  # seconds of work in the job's other unfinished calls
+    job_began_at: float = 0.0  # when a dispatcher began to run its job
+    other_calls_seconds: float = 0.0  # the work in the job's other unfinished calls
     sent_at: float = 0.0  # when it reached its stage's queue
     since: float = 0.0  # when its replica accepted it
-    worked: float = 0.0  # the seconds for which it has been computed so far
+    worked_seconds: float = 0.0  # so far
     replica: "Replica | None" = None
     priority: JobPriority = ONE_TENANT
 
@@ -49,7 +49,7 @@ class Call:
     @property
     def expected(self) -> float:
         """The remaining seconds, as a real replica would estimate them: from the mean duration, not the drawn duration."""
-        return self.left * self.visit.seconds / self.visit.steps
+        return self.steps_left * self.visit.mean_seconds / self.visit.steps
 
 
 @dataclass(slots=True, eq=False)
@@ -59,7 +59,7 @@ class Replica:
     number: int
     calls: list[Call] = field(default_factory=list[Call])  # the accepted calls that still need the device
     task: "Task | None" = None  # what the device computes now
-    accepted: int = 0  # all accepted calls, including those that have only CPU work left
+    accepted_count: int = 0  # all accepted calls, including those that have only CPU work left
 
 
 @dataclass(slots=True, eq=False)
@@ -69,35 +69,35 @@ class Task:
     replica: Replica
     calls: list[Call]
     steps: int
-    seconds: float  # of each step
-    began: float  # the global time at which the task began
-    reading: float  # the reading of `clock` at which its first step begins
+    step_seconds: float
+    began_at: float  # in global time
+    start_reading: float  # the reading of `clock` at which its first step begins
     clock: Clock | GPUClock
 
     def steps_done(self, now: float) -> int:
-        done = int((self.clock.read(now) - self.reading) / self.seconds) if self.seconds else 0
+        done = int((self.clock.read(now) - self.start_reading) / self.step_seconds) if self.step_seconds else 0
         return min(max(done, 0), self.steps - 1)
 
 
 class Replicas:
-    """The replicas of a queue. `answer` gets each finished call; `busy` counts their seconds of work."""
+    """The replicas of a queue. `answer` gets each finished call."""
 
     def __init__(self, queue: StageQueue, clock: Clock, answer: Callback, *, seed: int, gpus: Mapping[int, GPU]) -> None:
         self._gpus = gpus
         self.clock = clock
-        self.busy = 0.0
+        self.busy_seconds = 0.0
         self._stage_queue = queue
         self._answer = answer
         self._random = Random(seed).random
-        self._sizes = BatchSizes(queue.batch)
+        self._batch_sizes = BatchSizes(queue.max_batch_size)
         self._occupied: dict[int, Replica] = {}  # by number; a queue may have no limit
-        self._count = queue.replicas
-        self._full = 0
+        self._replica_count = queue.replicas
+        self._full_replicas = 0
         self._unaccepted = deque[Call]()
 
     def send(self, call: Call, now: float) -> None:
         """Give a call to the replica that the router would choose. While all are full, calls wait in their order."""
-        if self._full == self._count:
+        if self._full_replicas == self._replica_count:
             self._unaccepted.append(call)
             return
         replica = self._choose(call, now)
@@ -116,13 +116,13 @@ class Replicas:
         """End a task after its current step."""
         if (steps := task.steps_done(now) + 1) < task.steps:
             task.steps = steps
-            task.clock.at(task.reading + steps * task.seconds, self._end, task)
+            task.clock.at(task.start_reading + steps * task.step_seconds, self._end, task)
 
     def cancel(self, call: Call, now: float) -> None:
         if (replica := call.replica) is None:
             self._unaccepted.remove(call)
             return
-        if not call.left:
+        if not call.steps_left:
             self._leave_host(call, replica, now)
             return
         replica.calls.remove(call)
@@ -136,30 +136,32 @@ class Replicas:
 
     def resize(self, count: int, now: float) -> None:
         """Send calls to this many replicas from now on. The others finish those that they have."""
-        self._count = count
-        self._full = sum(each.accepted == self._stage_queue.accepts for each in self._occupied.values() if each.number < count)
-        while self._unaccepted and self._full < count:
+        self._replica_count = count
+        self._full_replicas = sum(
+            each.accepted_count == self._stage_queue.max_ongoing_calls for each in self._occupied.values() if each.number < count
+        )
+        while self._unaccepted and self._full_replicas < count:
             self.send(self._unaccepted.popleft(), now)
 
     @property
     def draining(self) -> int:
-        return sum(number >= self._count for number in self._occupied)
+        return sum(number >= self._replica_count for number in self._occupied)
 
     def _choose(self, call: Call, now: float) -> Replica:
         """Return the best replica that is not full. The router's order of equal ones is arbitrary, so here it is random."""
         demand = Demand(call.stage_id)
-        first = int(self._random() * self._count)
+        first = int(self._random() * self._replica_count)
         replicas = list[Replica]()
-        for number in chain(range(first, self._count), range(first)):
+        for number in chain(range(first, self._replica_count), range(first)):
             replica = self._occupied.get(number) or Replica(number)
-            if not replica.accepted and not self._unloaded(replica, call):
+            if not replica.accepted_count and not self._unloaded(replica, call):
                 return replica  # none can be better
-            if replica.accepted < self._stage_queue.accepts:
+            if replica.accepted_count < self._stage_queue.max_ongoing_calls:
                 replicas.append(replica)
 
         def key(replica: Replica) -> tuple[float, ...]:
-            work = sum(each.expected * (1 - self._steps_done(each, now) / each.left) for each in replica.calls)
-            return routing_key(Load(replica.accepted, work, unloaded=self._unloaded(replica, call)), demand)
+            work = sum(each.expected * (1 - self._steps_done(each, now) / each.steps_left) for each in replica.calls)
+            return routing_key(Load(replica.accepted_count, work, unloaded=self._unloaded(replica, call)), demand)
 
         return min(replicas, key=key)
 
@@ -176,37 +178,42 @@ class Replicas:
         call.replica = replica
         call.since = now
         replica.calls.append(call)
-        replica.accepted += 1
-        self._full += replica.accepted == self._stage_queue.accepts
+        replica.accepted_count += 1
+        self._full_replicas += replica.accepted_count == self._stage_queue.max_ongoing_calls
 
     def _release(self, replica: Replica, now: float) -> None:
-        replica.accepted -= 1
-        if replica.number < self._count:
-            self._full -= replica.accepted + 1 == self._stage_queue.accepts
+        replica.accepted_count -= 1
+        if replica.number < self._replica_count:
+            self._full_replicas -= replica.accepted_count + 1 == self._stage_queue.max_ongoing_calls
             if self._unaccepted:
                 self._accept(self._unaccepted.popleft(), replica, now)
 
     def _go_on(self, replica: Replica, now: float) -> None:
         """Begin the next task. It has as many steps as would be chosen one by one, until another call comes."""
         if not (calls := replica.calls):
-            if not replica.accepted:
+            if not replica.accepted_count:
                 del self._occupied[replica.number]
             return
         first = calls[0]
         together = [first]
-        steps = first.left
+        steps = first.steps_left
         seconds = first.step_seconds
         if len(calls) > 1:
             ranked = self._rank(replica, now)
             first = ranked[0]
-            alike = [call for call in ranked if call.visit.kind == first.visit.kind] if first.visit.shared else [first]
-            together = alike[: self._sizes.choose(first.visit.kind, len(alike))]
-            seconds = sum(call.step_seconds * (1 - call.visit.shared) for call in together) + first.step_seconds * first.visit.shared
+            alike = (
+                [call for call in ranked if call.visit.batch_key == first.visit.batch_key] if first.visit.per_batch_fraction else [first]
+            )
+            together = alike[: self._batch_sizes.choose(first.visit.batch_key, len(alike))]
+            seconds = (
+                sum(call.step_seconds * (1 - call.visit.per_batch_fraction) for call in together)
+                + first.step_seconds * first.visit.per_batch_fraction
+            )
             # Only a call with less work left can become more urgent.
             stays_first = len(alike) == 1 and self._stays_first(first, calls)
-            steps = first.left if stays_first else 1
-        if first.visit.shared:
-            self._sizes.note(first.visit.kind, len(together), seconds)
+            steps = first.steps_left if stays_first else 1
+        if first.visit.per_batch_fraction:
+            self._batch_sizes.note(first.visit.batch_key, len(together), seconds)
         replica.task = self._begin(replica, together, steps, seconds, now)
 
     def _rank(self, replica: Replica, now: float) -> list[Call]:
@@ -221,12 +228,12 @@ class Replicas:
 
     def _begin(self, replica: Replica, calls: list[Call], steps: int, seconds: float, now: float, ranks: range = range(1)) -> Task:
         clock = self.clock
-        if self._stage_queue.seats:
-            seat = self._stage_queue.seats[replica.number]
+        if self._stage_queue.replica_gpus:
+            seat = self._stage_queue.replica_gpus[replica.number]
             clock = GPUClock(self.clock, [self._gpus[seat.gpu_indices[each]] for each in ranks], speed=seat.speed)
         clock.want(self._stage_queue.threads, now)
         task = Task(replica, calls, steps, seconds, now, clock.read(now) + self._prepare(replica, calls, now), clock)
-        clock.at(task.reading + steps * seconds, self._end, task)
+        clock.at(task.start_reading + steps * seconds, self._end, task)
         return task
 
     def _is_under_way(self, task: Task) -> bool:
@@ -235,22 +242,22 @@ class Replicas:
     def _stop(self, task: Task, steps: int, now: float) -> None:
         task.replica.task = None
         task.clock.want(-self._stage_queue.threads, now)
-        self.busy += now - task.began
+        self.busy_seconds += now - task.began_at
         for call in task.calls:
-            call.left -= steps
-            call.worked += now - task.began
+            call.steps_left -= steps
+            call.worked_seconds += now - task.began_at
 
     def _end(self, task: Task, now: float) -> None:
         if not self._is_under_way(task):
             return  # it was cut short
         self._stop(task, task.steps, now)
         for call in task.calls:
-            if call.left:
+            if call.steps_left:
                 continue
             task.replica.calls.remove(call)
-            if call.visit.host:
-                call.worked += call.visit.host
-                self.clock.delay(call.visit.host, now, self._finish, call)
+            if call.visit.host_seconds:
+                call.worked_seconds += call.visit.host_seconds
+                self.clock.delay(call.visit.host_seconds, now, self._finish, call)
             else:
                 self._release(task.replica, now)
                 self._answer(call, now)

@@ -12,7 +12,7 @@ from aiprod.capacity.pools import Monolith, Pools
 from aiprod.capacity.simulation.graph import plans_of, sampling_of
 from aiprod.capacity.simulation.model import UNLIMITED, Machine, Model, StageQueue, StageVisit
 from aiprod.capacity.timing.times import Times
-from aiprod.capacity.traffic import Columns, Traffic
+from aiprod.capacity.traffic import ArrivalColumns, Traffic
 from aiprod_components.families.base import Family
 from aiprod_components.plan import Call, Plan
 from aiprod_components.stage_table import pool_of
@@ -27,30 +27,23 @@ Deployment = tuple[str, str]  # the names of a family and of one of its stages
 class ReplicaLimits:
     """Holds a stage's limits from the serve config. None means the default."""
 
-    accepts: int | None = None  # the max calls that a replica accepts at once (Serve's `max_ongoing_requests`)
-    batch: int | None = None  # the max batch size
+    max_ongoing_calls: int | None = None  # of one replica (Serve's `max_ongoing_requests`)
+    max_batch_size: int | None = None
 
 
 @dataclass(frozen=True)
 class Scenario:
     """Holds everything that a simulation depends on, except the numbers of replicas.
 
-    traffic   the expected requests, in classes; a class is one request body and the times at which it arrives
-    families  the served models, by name
-    times     how long each stage takes for a call
-    pools     the hardware that each stage runs on
-    slots     the config's limit on a family's jobs in progress
-    limits    the limits of each deployment's replicas
-
-    `slots` applies only if stages share a machine's cores. Otherwise any number of jobs may be in progress, and the
+    `job_slots` applies only if stages share a machine's cores. Otherwise any number of jobs may be in progress, and the
     capacity planner derives the limit from the simulation's result.
     """
 
-    traffic: Traffic
-    families: Mapping[str, Family]
-    times: Times
-    pools: Pools
-    slots: int
+    traffic: Traffic  # the expected requests, in classes; a class is one request body and the times at which it arrives
+    families: Mapping[str, Family]  # the served models, by name
+    times: Times  # how long each stage takes for a call
+    pools: Pools  # the hardware that each stage runs on
+    job_slots: int  # the config's limit on a family's jobs in progress
     limits: Mapping[Deployment, ReplicaLimits] = field(default_factory=dict[Deployment, ReplicaLimits])
 
     @cached_property
@@ -82,7 +75,7 @@ class Scenario:
         return tuple(sorted(needed, key=lambda each: (each[0], stages_of(self.families[each[0]]).index(each[1]))))
 
     @property
-    def is_shared(self) -> bool:
+    def shares_cores(self) -> bool:
         """Whether stages share a machine's cores."""
         return any(self.pools.of(stage).cores for _, stage in self.deployments)
 
@@ -97,8 +90,8 @@ class Scenario:
             resources = self.pools.resources_of(deployment[1])
             machine = shared.index(pool) if pool in shared else None
             limits = self.limits.get(deployment, ReplicaLimits())
-            accepts = limits.accepts or pool_of(deployment[1]).max_ongoing
-            batch = limits.batch or (MAX_BATCH_SIZE if 0 < resources.gpus <= 1 else 1)
+            accepts = limits.max_ongoing_calls or pool_of(deployment[1]).max_ongoing
+            batch = limits.max_batch_size or (MAX_BATCH_SIZE if 0 < resources.gpus <= 1 else 1)
             return StageQueue(".".join(deployment), count, machine, float(resources.threads), accepts, batch)
 
         queues = tuple(make_queue(deployment, count) for deployment, count in zip(self.deployments, counts, strict=True))
@@ -106,7 +99,7 @@ class Scenario:
             tuple(self._visit(task, step.call) for task, step in zip(graph.tasks, plan.steps, strict=True))
             for graph, plan in zip(self.graphs, self._plans, strict=True)
         )
-        slots = self.slots if machines else UNLIMITED
+        slots = self.job_slots if machines else UNLIMITED
         return Model(queues, jobs, self._family_numbers, self.times.overhead, machines, slots, self.traffic.seed)
 
     def _visit(self, task: Task, call: Call[Any]) -> StageVisit:
@@ -132,7 +125,7 @@ class Scenario:
             takes = [time.seconds(task.units) / kind.speed for time, task in zip(times, graph.tasks, strict=True)]
             deviation = math.hypot(*(seconds * time.spread for seconds, time in zip(takes, times, strict=True)))
             host = sum(time.host_seconds(task.units) for time, task in zip(times, graph.tasks, strict=True))
-            return StageVisit(0, sum(takes), deviation / sum(takes), hop=host)  # like a hop, it delays this video and no other
+            return StageVisit(0, sum(takes), deviation / sum(takes), hop_seconds=host)  # like a hop, it delays this video and no other
 
         jobs = tuple((visit(graph),) for graph in self.graphs)
         return Model((StageQueue("monolith"),), jobs, (0,) * len(jobs), self.times.overhead, seed=self.traffic.seed)
@@ -143,7 +136,7 @@ class Scenario:
         return sum(self.pools.resources_of(stage).memory_gb for _, stage in self.deployments)
 
 
-def work_of(model: Model, columns: Columns) -> list[float]:
+def work_of(model: Model, columns: ArrivalColumns) -> list[float]:
     """Return the seconds of work for each queue. Cancelled jobs count up to their cancellation, as if they never waited.
 
     Steps count as in the largest batch, so no fewer replicas can do this work.
@@ -151,17 +144,19 @@ def work_of(model: Model, columns: Columns) -> list[float]:
     """
     work = [0.0] * len(model.queues)
     occupancy = [0.0] * len(model.queues)
-    for kind, visits in enumerate(model.jobs):
-        here = columns.kind == kind
-        left = (columns.cancelled_at - columns.at)[here] - model.overhead.before - model.overhead.held
+    for kind, visits in enumerate(model.visits_by_class):
+        here = columns.class_index == kind
+        left = (columns.cancelled_at - columns.arrived_at)[here] - model.overhead.before - model.overhead.held
         cancelled = left[np.isfinite(left)]
         whole = len(left) - len(cancelled)
         ends: list[float] = []
         for visit in visits:
-            begin = max((ends[source] for source in visit.inputs), default=0.0) + visit.hop
-            ends.append(begin + visit.seconds + visit.host)
+            begin = max((ends[source] for source in visit.inputs), default=0.0) + visit.hop_seconds
+            ends.append(begin + visit.mean_seconds + visit.host_seconds)
             queue = model.queues[visit.queue_index]
-            alone = whole * visit.seconds + float(np.clip(cancelled - begin, 0.0, visit.seconds).sum())
-            work[visit.queue_index] += alone * (1 - visit.shared + visit.shared / min(queue.batch, queue.accepts))
-            occupancy[visit.queue_index] += whole * (visit.seconds + visit.host) / queue.accepts
+            alone = whole * visit.mean_seconds + float(np.clip(cancelled - begin, 0.0, visit.mean_seconds).sum())
+            work[visit.queue_index] += alone * (
+                1 - visit.per_batch_fraction + visit.per_batch_fraction / min(queue.max_batch_size, queue.max_ongoing_calls)
+            )
+            occupancy[visit.queue_index] += whole * (visit.mean_seconds + visit.host_seconds) / queue.max_ongoing_calls
     return list(map(max, work, occupancy, strict=True))

@@ -17,15 +17,15 @@ from deployments.scheduling.state import Device, History, WholeJob
 class SharedProcessState:
     """Holds the state of one simulated shared process: which weights are on its GPU, and its scheduler's history."""
 
-    networks: tuple[str, ...] = ()  # the swappable networks that are on the GPU now
-    at: float = 0.0  # the simulated time at which their loading ends
-    seconds: float = 0.0  # how long loading them took
+    loaded_networks: tuple[str, ...] = ()  # the swappable networks that are on the GPU now
+    loaded_at: float = 0.0  # the simulated time at which their loading ends
+    load_seconds: float = 0.0
     history: History = NO_HISTORY
 
     def has(self, call: Call) -> bool:
         """Return whether a call can run without swapping weights in."""
-        # `visit.moving` lists the swappable networks that the call needs. It must be empty, or equal those on the GPU.
-        return call.visit.moving in ((), self.networks)
+        # The call must need no swappable network, or exactly those on the GPU.
+        return call.visit.swapped_networks in ((), self.loaded_networks)
 
 
 class SharedReplicas(Replicas):
@@ -46,17 +46,17 @@ class SharedReplicas(Replicas):
         device = Device(
             is_shared=True,
             unloaded=frozenset(call.stage_id for call in replica.calls if not loaded.has(call)),
-            moved_at=loaded.at,
-            move_seconds=loaded.seconds,
+            moved_at=loaded.loaded_at,
+            move_seconds=loaded.load_seconds,
             # For each job: when it began, and the seconds of work left in this call and in its other calls.
-            jobs={call.job: WholeJob(call.begun, call.expected + call.rest) for call in replica.calls},
+            jobs={call.job: WholeJob(call.job_began_at, call.expected + call.other_calls_seconds) for call in replica.calls},
         )
         ranked, loaded.history = choose(replica.calls, loaded.history, device, now=now)
         return ranked
 
     def _stays_first(self, first: Call, calls: Sequence[Call]) -> bool:
         """Return whether no other call can become more urgent than `first`, so that all its steps can be simulated at once."""
-        return all(call is first or call.expected >= first.expected + first.rest for call in calls)
+        return all(call is first or call.expected >= first.expected + first.other_calls_seconds for call in calls)
 
     def _prepare(self, replica: Replica, calls: Sequence[Call], now: float) -> float:
         """Swap in the weights for these calls if needed, and return the seconds that this takes."""
@@ -66,7 +66,7 @@ class SharedReplicas(Replicas):
         loaded.history = replace(charge(loaded.history, first, seconds=0.0, now=now), last=None)
         if loaded.has(first):
             return 0.0
-        loaded.networks = first.visit.moving
-        loaded.seconds = first.visit.load
-        loaded.at = now + loaded.seconds
-        return loaded.seconds
+        loaded.loaded_networks = first.visit.swapped_networks
+        loaded.load_seconds = first.visit.swap_in_seconds
+        loaded.loaded_at = now + loaded.load_seconds
+        return loaded.load_seconds

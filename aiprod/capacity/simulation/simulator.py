@@ -19,7 +19,7 @@ from aiprod.capacity.simulation.model import Model, Outcome, StageQueue, StageVi
 from aiprod.capacity.simulation.rank_groups import RankGroups
 from aiprod.capacity.simulation.replicas import Call, Replicas
 from aiprod.capacity.simulation.shared_replicas import SharedReplicas
-from aiprod.capacity.traffic import Columns
+from aiprod.capacity.traffic import ArrivalColumns
 
 TOLERANCE_SECONDS = 1e-9  # a wait of fewer seconds than this is a rounding error
 
@@ -29,58 +29,61 @@ class Job:
     """One simulated request."""
 
     number: int
-    kind: int  # index of the job's traffic class
-    seconds: list[float]  # duration of each visit
+    class_index: int  # of the job's traffic class
+    visit_seconds: list[float]
     queued_at: float = 0.0
-    begun: float = 0.0  # when the job got a slot
-    left: float = 0.0  # total seconds of the unfinished visits
-    missing: list[int] | None = None  # for each visit, how many inputs it still waits for; set once the job has a slot
+    began_at: float = 0.0  # when the job got a slot
+    seconds_left: float = 0.0  # of all unfinished visits
+    missing_inputs: list[int] | None = None  # for each visit, how many inputs it still waits for; set once the job has a slot
     calls: list[Call] = field(default_factory=list[Call])  # the calls that are waiting or running at a stage now
-    answered: int = 0  # the number of finished visits
+    finished_visits: int = 0
     is_over: bool = False  # whether the job has completed or was cancelled
 
 
 class Simulation:
     """Runs a queueing model once. `columns` describes the arriving jobs, with arrays of arrival times and traffic classes."""
 
-    def __init__(self, model: Model, columns: Columns) -> None:
+    def __init__(self, model: Model, columns: ArrivalColumns) -> None:
         self._model = model
         self._columns = columns
         # Work is timed by virtual clocks. Clock 0 runs at constant speed. Clock i + 1 belongs to `model.machines[i]`, whose
         # cores several stages share. That clock slows down while the stages want more cores than the machine has.
         self._clocks = [Clock(None), *map(Clock, model.machines)]
         self._api_clock = self._clocks[1 if model.machines else 0]  # the API runs on the first shared machine
-        clocks = [self._clocks[0 if queue.machine is None else queue.machine + 1] for queue in model.queues]  # each queue's clock
+        clocks = [
+            self._clocks[0 if queue.machine_index is None else queue.machine_index + 1] for queue in model.queues
+        ]  # each queue's clock
         gpus = defaultdict[int, GPU](list)  # by GPU index, the work that is running on that GPU; all stages share this dict
         # One object for each queue simulates that queue's replicas. Each gets its own seed, and calls `_answer` when a call ends.
         self._stage_replicas = [
             _replicas_class_of(queue)(queue, clock, self._answer, seed=model.seed * len(clocks) + number, gpus=gpus)
             for number, (queue, clock) in enumerate(zip(model.queues, clocks, strict=True))
         ]
-        # For each traffic class, `model.jobs` has the visits of its jobs, and `model.family` has the index of its model family.
-        # `_dependants[kind][visit]` lists the visits that need this visit's result, in a job of the traffic class `kind`.
-        self._dependants = [[_dependants_of(source, visits) for source in range(len(visits))] for visits in model.jobs]
-        self._slots = dict.fromkeys(model.family, model.slots)  # free slots, by family
-        self._unclaimed = {family: deque[Job]() for family in model.family}  # the jobs that wait for a slot
-        self._jobs_in_progress = self._peak = 0  # the jobs in progress now, and the most so far
+        # `_dependants[class_index][visit]` lists the visits that need this visit's result.
+        self._dependants = [[_dependants_of(source, visits) for source in range(len(visits))] for visits in model.visits_by_class]
+        self._free_slots = dict.fromkeys(model.family_by_class, model.job_slots)  # by family
+        self._unclaimed = {family: deque[Job]() for family in model.family_by_class}  # the jobs that wait for a slot
+        self._jobs_in_progress = self._max_jobs_at_once = 0
         # The results for each job: when it was done, how long it waited for a slot, and how long at each queue.
-        self._done = [float("nan")] * len(columns)
+        self._done_at = [float("nan")] * len(columns)
         self._slot_waits = [0.0] * len(columns)
-        self._waited = [[0.0] * len(columns) for _ in model.queues]
+        self._queue_waits = [[0.0] * len(columns) for _ in model.queues]
 
     def run(self) -> Outcome:
         columns = self._columns
-        drawn = [iter(np.column_stack(visits)) for visits in self._model.service(columns)]
-        arrivals = zip(columns.at.tolist(), columns.kind.tolist(), columns.cancelled_at.tolist(), strict=True)
-        for number, (at, kind, cancelled_at) in enumerate(arrivals):
+        drawn = [iter(np.column_stack(visits)) for visits in self._model.draw_durations(columns)]
+        arrivals = zip(columns.arrived_at.tolist(), columns.class_index.tolist(), columns.cancelled_at.tolist(), strict=True)
+        for number, (at, class_index, cancelled_at) in enumerate(arrivals):
             self._run_until(at)
-            job = Job(number, kind, next(drawn[kind]).tolist())
+            job = Job(number, class_index, next(drawn[class_index]).tolist())
             self._api_clock.delay(self._model.overhead.before, at, self._wait_for_slot, job)
             if cancelled_at < inf:
                 self._clocks[0].at(cancelled_at, self._cancel, job)
         self._run_until(inf)
-        busy = np.array([replicas.busy for replicas in self._stage_replicas])
-        return Outcome(columns, np.array(self._done), np.array(self._waited), np.array(self._slot_waits), busy, self._peak)
+        busy = np.array([replicas.busy_seconds for replicas in self._stage_replicas])
+        return Outcome(
+            columns, np.array(self._done_at), np.array(self._queue_waits), np.array(self._slot_waits), busy, self._max_jobs_at_once
+        )
 
     def _run_until(self, until: float) -> None:
         if len(self._clocks) == 1:  # the usual case, in a faster loop
@@ -95,34 +98,42 @@ class Simulation:
 
     def _wait_for_slot(self, job: Job, now: float) -> None:
         job.queued_at = now
-        family = self._model.family[job.kind]
+        family = self._model.family_by_class[job.class_index]
         self._unclaimed[family].append(job)
         self._claim(family, now)
 
     def _claim(self, family: int, now: float) -> None:
         """Start waiting jobs in order of arrival, while there are slots."""
         waiting = self._unclaimed[family]
-        while waiting and self._slots[family]:
+        while waiting and self._free_slots[family]:
             if (job := waiting.popleft()).is_over:
                 continue
-            self._slots[family] -= 1
+            self._free_slots[family] -= 1
             self._jobs_in_progress += 1
-            self._peak = max(self._peak, self._jobs_in_progress)
+            self._max_jobs_at_once = max(self._max_jobs_at_once, self._jobs_in_progress)
             self._slot_waits[job.number] = now - job.queued_at
-            job.begun = now
-            job.left = sum(visit.seconds for visit in self._model.jobs[job.kind])
-            job.missing = [len(visit.inputs) for visit in self._model.jobs[job.kind]]
+            job.began_at = now
+            job.seconds_left = sum(visit.mean_seconds for visit in self._model.visits_by_class[job.class_index])
+            job.missing_inputs = [len(visit.inputs) for visit in self._model.visits_by_class[job.class_index]]
             self._api_clock.delay(self._model.overhead.held, now, self._begin, job)
 
     def _begin(self, job: Job, now: float) -> None:
-        for number, visit in enumerate(self._model.jobs[job.kind]):
+        for number, visit in enumerate(self._model.visits_by_class[job.class_index]):
             if not visit.inputs:
                 self._send(job, number, now)
 
     def _send(self, job: Job, number: int, now: float) -> None:
-        visit = self._model.jobs[job.kind][number]
-        call = Call(job, number, visit, visit.steps, job.seconds[number] / visit.steps, job.begun, max(job.left - visit.seconds, 0.0))
-        self._stage_replicas[visit.queue_index].clock.delay(visit.hop, now, self._reach, call)
+        visit = self._model.visits_by_class[job.class_index][number]
+        call = Call(
+            job,
+            number,
+            visit,
+            visit.steps,
+            job.visit_seconds[number] / visit.steps,
+            job.began_at,
+            max(job.seconds_left - visit.mean_seconds, 0.0),
+        )
+        self._stage_replicas[visit.queue_index].clock.delay(visit.hop_seconds, now, self._reach, call)
 
     def _reach(self, call: Call, now: float) -> None:
         if not call.job.is_over:
@@ -132,16 +143,16 @@ class Simulation:
 
     def _answer(self, call: Call, now: float) -> None:
         job: Job = call.job
-        assert job.missing is not None
+        assert job.missing_inputs is not None
         self._leave(call, now)
-        job.left -= call.visit.seconds
-        for index in self._dependants[job.kind][call.number]:
-            job.missing[index] -= 1
-            if not job.missing[index]:
+        job.seconds_left -= call.visit.mean_seconds
+        for index in self._dependants[job.class_index][call.visit_index]:
+            job.missing_inputs[index] -= 1
+            if not job.missing_inputs[index]:
                 self._send(job, index, now)
-        job.answered += 1
-        if job.answered == len(job.missing):
-            self._done[job.number] = now + self._model.overhead.after
+        job.finished_visits += 1
+        if job.finished_visits == len(job.missing_inputs):
+            self._done_at[job.number] = now + self._model.overhead.after
             self._finish(job, now)
 
     def _cancel(self, job: Job, now: float) -> None:
@@ -153,15 +164,15 @@ class Simulation:
 
     def _leave(self, call: Call, now: float) -> None:
         call.job.calls.remove(call)
-        if (waited := now - call.sent_at - call.worked) > TOLERANCE_SECONDS:
-            self._waited[call.visit.queue_index][call.job.number] += waited
+        if (waited := now - call.sent_at - call.worked_seconds) > TOLERANCE_SECONDS:
+            self._queue_waits[call.visit.queue_index][call.job.number] += waited
 
     def _finish(self, job: Job, now: float) -> None:
         """End a job, and give its slot to the next one."""
         job.is_over = True
-        family = self._model.family[job.kind]
-        if job.missing is not None:
-            self._slots[family] += 1
+        family = self._model.family_by_class[job.class_index]
+        if job.missing_inputs is not None:
+            self._free_slots[family] += 1
             self._jobs_in_progress -= 1
             self._claim(family, now)
 
@@ -177,5 +188,5 @@ def _replicas_class_of(queue: StageQueue) -> type[Replicas]:
     return SharedReplicas if queue.is_shared else Replicas
 
 
-def simulate(model: Model, columns: Columns) -> Outcome:
+def simulate(model: Model, columns: ArrivalColumns) -> Outcome:
     return Simulation(model, columns).run()

@@ -48,7 +48,7 @@ def with_estimated_times(times: Times, traffic: Traffic, families: Mapping[str, 
         for name, gpu in missing.items():
             task = tasks[name]
             # Offloaded weights are copied to the GPU in every forward pass. The slower of computing and copying sets the time.
-            streamed = streamed_bytes(families[task.family], task.stage, weights=steps[name].weights, passes=forward_passes[name])
+            streamed = streamed_bytes(families[task.family], task.stage, weights=steps[name].weight_bytes, passes=forward_passes[name])
             seconds = max(steps[name].seconds(gpu), gpu.copy_seconds(streamed))
             # The simulation divides times by the pool's `speed`. This estimate is already for the pool's GPU, so cancel that out.
             gpu_times[task.family, task.stage][task.units] = seconds * pools.of(task.stage).speed

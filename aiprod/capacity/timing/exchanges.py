@@ -53,7 +53,7 @@ class Transformer:
     audio_bytes: int = 0
 
     @property
-    def exchanges(self) -> int:
+    def collectives_per_pass(self) -> int:
         """The number of collectives in one pass, including a last one that gathers the result."""
         return self.blocks * COLLECTIVES_PER_ATTENTION * (2 if self.audio_bytes else 1) + 1
 
@@ -69,17 +69,17 @@ class Parallelism:
 
     division: ParallelConfig | None = None  # by tokens, by guidance passes, or both; None: the family cannot use several ranks
     transformer: Transformer | None = None  # set only if the ranks can divide tokens
-    has_graphs: bool = False  # whether the family uses CUDA graphs
+    uses_cuda_graphs: bool = False  # whether the family uses CUDA graphs
 
     @property
-    def sizes(self) -> tuple[int, ...]:
+    def rank_counts(self) -> tuple[int, ...]:
         """The numbers of ranks that a group can have."""
         return tuple(count for count in range(2, MAX_RANKS + 1) if self.division is not None and self.division.allows_ranks(count))
 
     @property
-    def halved(self) -> tuple[int, ...]:
-        """The `sizes` at which each half of the ranks runs one guidance pass."""
-        return tuple(count for count in self.sizes if self.division is not None and self.division.divides_passes(count))
+    def guidance_parallel_rank_counts(self) -> tuple[int, ...]:
+        """The `rank_counts` at which each half of the ranks runs one guidance pass."""
+        return tuple(count for count in self.rank_counts if self.division is not None and self.division.divides_passes(count))
 
     def seconds(self, call: Call[Any], work: Work, needs: StageNeeds, gpu: GPUKind, *, ranks: int) -> float:
         """Return how long a sampling takes on this many ranks."""
@@ -98,15 +98,15 @@ class Parallelism:
             if self.transformer is not None and tokens > 1 and fraction:
                 count = fraction * work.network_calls
                 own = count * self.transformer.exchanged_bytes * work.tokens / tokens
-                moves = ACCESSES_PER_BYTE + self.has_graphs * GRAPH_ACCESSES_PER_BYTE
-                on_gpu += _sending_seconds(own * (1 - 1 / tokens), gpu) + gpu.seconds(flops=0, moved=moves * own)
-                on_host += count * (vote_seconds(tokens) + self.transformer.exchanges * self._exchange_seconds(gpu))
+                moves = ACCESSES_PER_BYTE + self.uses_cuda_graphs * GRAPH_ACCESSES_PER_BYTE
+                on_gpu += _sending_seconds(own * (1 - 1 / tokens), gpu) + gpu.seconds(flops=0, moved_bytes=moves * own)
+                on_host += count * (vote_seconds(tokens) + self.transformer.collectives_per_pass * self._exchange_seconds(gpu))
         return max(on_gpu, on_host) + steps * STEP_DISPATCH_SECONDS
 
     def _exchange_seconds(self, gpu: GPUKind) -> float:
         """An exchange is taken to cost its host as much as a fused function. It cuts a CUDA graph, whose next piece costs that again."""
         assert gpu.speeds is not None, "only GPUs of known speed get ranks"
-        return (1 + self.has_graphs) * gpu.speeds.on_host(is_fused=True)
+        return (1 + self.uses_cuda_graphs) * gpu.speeds.host_seconds(is_fused=True)
 
 
 def vote_seconds(ranks: int) -> float:
@@ -120,7 +120,7 @@ def decoding_seconds(video: VideoShape, needs: StageNeeds, gpu: GPUKind, *, rank
     return max(TILED_DECODE_FACTOR * needs.gpu_seconds(gpu) / ranks + sending, needs.launch_seconds(gpu)) + STEP_DISPATCH_SECONDS
 
 
-def sharing_of(family: Family) -> Parallelism:
+def parallelism_of(family: Family) -> Parallelism:
     """Return what the ranks of a family divide; nothing if it takes none."""
     if family.sharing_error(TYPICAL_STAGE) is not None:
         return Parallelism()
@@ -133,7 +133,9 @@ def sharing_of(family: Family) -> Parallelism:
     token_bytes = config.num_attention_heads * config.attention_head_dim * number_bytes
     audio_bytes = config.get("audio_num_attention_heads", 0) * config.get("audio_attention_head_dim", 0) * number_bytes
     transformer = Transformer(config.num_layers, token_bytes, audio_bytes)
-    return Parallelism(replace(family.parallelism, heads=heads), transformer, has_graphs=getattr(family.options, "cuda_graphs", False))
+    return Parallelism(
+        replace(family.parallelism, heads=heads), transformer, uses_cuda_graphs=getattr(family.options, "cuda_graphs", False)
+    )
 
 
 def _passes_at_once(call: Call[Any], work: Work) -> float:

@@ -39,8 +39,8 @@ CONVOLUTION_FRACTION = 0.875  # the speed of convolutions, also as a fraction of
 FLOAT8_FRACTION = 0.9  # if 16-bit matmuls reach 70% of their peak speed, FP8 matmuls reach 0.9 * 70% of theirs
 BANDWIDTH_FRACTION = 0.9  # the fraction of the data sheet's GPU memory bandwidth that a kernel reaches in isolation
 
-MIN_SECONDS = 5e-6  # the shortest time of any GPU kernel
-COPY_SPEED = 10e9  # assumed bytes a second for copies to the GPU from RAM that is not pinned
+MIN_KERNEL_SECONDS = 5e-6  # the shortest time of any GPU kernel
+COPY_BYTES_PER_SECOND = 10e9  # assumed for copies to the GPU from RAM that is not pinned
 
 # LAUNCH_SECONDS is the CPU time to launch the smallest operation. Inside a network, Python's overhead adds to it: a
 # plain PyTorch operation takes PLAIN_LAUNCH_FACTOR times as long, and a fused kernel FUSED_LAUNCH_FACTOR times.
@@ -54,46 +54,46 @@ FUSED_LAUNCH_FACTOR = 45
 class Speeds:
     """Holds the speeds that isolated large kernels sustain on a GPU."""
 
-    products: Mapping[Precision, float]  # TFLOP/s of matmuls, by precision
-    attention: Mapping[str, float]  # TFLOP/s, by backend
-    convolution: float  # TFLOP/s in 16 bits
-    bandwidth: float  # GB/s of GPU memory
-    copy_speed: float = COPY_SPEED / 1e9  # GB/s from RAM to the GPU
+    matmul_tflops: Mapping[Precision, float]
+    attention_tflops: Mapping[str, float]  # by backend
+    convolution_tflops: float  # in 16 bits
+    memory_gb_per_second: float  # the bandwidth of GPU memory
+    copy_gb_per_second: float = COPY_BYTES_PER_SECOND / 1e9  # from RAM to the GPU
     launch_seconds: float = LAUNCH_SECONDS
 
-    def on_gpu(self, kind: KernelKind, *, flops: float, moved: float, numbers: Precision, backend: str) -> float:
+    def kernel_seconds(self, kind: KernelKind, *, flops: float, moved_bytes: float, precision: Precision, backend: str) -> float:
         """Return the seconds of a network's kernel: those of its arithmetic or its memory, whichever is slower."""
-        moving = moved / (self.bandwidth * 1e9)
+        moving = moved_bytes / (self.memory_gb_per_second * 1e9)
         if kind == "memory":
-            return max(moving / BANDWIDTH_EFFICIENCY, MIN_SECONDS)
-        computing = flops / (self._tflops(kind, numbers, backend) * 1e12 * ARITHMETIC_EFFICIENCY)
-        return max(computing, moving, MIN_SECONDS)
+            return max(moving / BANDWIDTH_EFFICIENCY, MIN_KERNEL_SECONDS)
+        computing = flops / (self._tflops(kind, precision, backend) * 1e12 * ARITHMETIC_EFFICIENCY)
+        return max(computing, moving, MIN_KERNEL_SECONDS)
 
-    def on_host(self, *, is_fused: bool) -> float:
+    def host_seconds(self, *, is_fused: bool) -> float:
         """Return the seconds that the host takes to launch a network's kernel."""
         return self.launch_seconds * (FUSED_LAUNCH_FACTOR if is_fused else PLAIN_LAUNCH_FACTOR)
 
-    def _tflops(self, kind: KernelKind, numbers: Precision, backend: str) -> float:
-        products = self.products.get(numbers, self.products["float32"])
+    def _tflops(self, kind: KernelKind, precision: Precision, backend: str) -> float:
+        products = self.matmul_tflops.get(precision, self.matmul_tflops["float32"])
         if kind == "convolution":
-            return self.convolution * products / self.products["16 bits"]
-        if kind == "attention" and numbers == "16 bits":
+            return self.convolution_tflops * products / self.matmul_tflops["16 bits"]
+        if kind == "attention" and precision == "16 bits":
             return self._attention(backend)
         return products
 
     def _attention(self, backend: str) -> float:
         """A backend without a figure counts as the default one, and a GPU without any attends in float32."""
-        default = self.attention.get(DEFAULT_BACKEND, self.products["float32"])
+        default = self.attention_tflops.get(DEFAULT_BACKEND, self.matmul_tflops["float32"])
         if backend != MASKED_BACKEND:
-            return self.attention.get(backend, default)
+            return self.attention_tflops.get(backend, default)
         # FlashAttention takes no mask.
-        others = [self.attention[name] for name in ("cudnn", "efficient") if name in self.attention]
+        others = [self.attention_tflops[name] for name in ("cudnn", "efficient") if name in self.attention_tflops]
         return min(default, max(others, default=default))
 
 
 def speeds_of_sheet(peaks: Mapping[Precision, float], *, bandwidth: float, sustained: float, generation: Generation) -> Speeds:
     """Return the speeds of a GPU that sustains this fraction of its peak TFLOP/s."""
-    products: dict[Precision, float] = {numbers: sustained * peak for numbers, peak in peaks.items()}
+    products: dict[Precision, float] = {precision: sustained * peak for precision, peak in peaks.items()}
     if "float8" in products:
         products["float8"] *= FLOAT8_FRACTION
     attention = {backend: fraction * products["16 bits"] for backend, fraction in ATTENTION_FRACTIONS[generation].items()}

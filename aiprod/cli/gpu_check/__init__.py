@@ -28,9 +28,9 @@ from aiprod_components.files.user_files import numbered, write_file
 if TYPE_CHECKING:
     from aiprod.cli.gpu_check.named_model import NamedModel
 
-CHECKER = f"{__name__}.checks:Checker"  # the class that the child process instantiates
-TIMEOUT = 600.0  # seconds for one check; compiling takes minutes
-MODEL_TIMEOUT_FACTOR = 6  # a check of --model may take this many times TIMEOUT: it loads real weights and makes a whole video
+CHECKER_IMPORT_PATH = f"{__name__}.checks:Checker"  # the class that the child process instantiates
+TIMEOUT_SECONDS = 600.0  # for one check; compiling takes minutes
+MODEL_TIMEOUT_FACTOR = 6  # a check of --model may take this many times TIMEOUT_SECONDS: it loads real weights and makes a whole video
 # Matches the names of environment variables whose values the report must not show.
 SECRET_VARIABLE = re.compile("KEY|TOKEN|SECRET|PASSWORD|PEPPER|CREDENTIAL", re.IGNORECASE)
 MIN_SECRET_LENGTH = 6  # characters; a shorter value, such as `false`, is a setting and is not redacted
@@ -38,7 +38,7 @@ MIN_SECRET_LENGTH = 6  # characters; a shorter value, such as `false`, is a sett
 
 @dataclass
 class Report:
-    """Holds the content of the report file."""
+    """Holds the content of the report file. The fields' names are its JSON keys, in which a GPU is a "card"."""
 
     machine: Machine | None = None
     fault: str | None = None  # the error that kept all checks from running, if any
@@ -92,8 +92,8 @@ def check_gpus(
     only: str = "",
     show: Callable[[str], None],
     model: "NamedModel | None" = None,
-    checker: str = CHECKER,
-    timeout: float = TIMEOUT,
+    checker: str = CHECKER_IMPORT_PATH,
+    timeout: float = TIMEOUT_SECONDS,
 ) -> Report:
     """Run the checks whose names contain `only` on each kind of GPU. After each check, write the file and `show` a line.
 
@@ -134,7 +134,7 @@ def _run(process: "_CheckerProcess", names: list[str], machine: Machine, *, show
         show(f"GPU {gpu}: {kinds[gpu]}")
         for name in names:
             try:
-                result: Result = process.ask(gpu, "run", name, longer=MODEL_TIMEOUT_FACTOR if name.startswith(MODEL_PREFIX) else 1)
+                result: Result = process.ask(gpu, "run", name, timeout_factor=MODEL_TIMEOUT_FACTOR if name.startswith(MODEL_PREFIX) else 1)
             except ChildError as error:
                 result = Result(name, FAILED, reason=str(error), details=error.output)
             if result.details:
@@ -153,13 +153,13 @@ class _CheckerProcess:
         self._child: Child | None = None
         self._gpu = 0
 
-    def ask(self, gpu: int, method: str, *arguments: Any, longer: float = 1) -> Any:
+    def ask(self, gpu: int, method: str, *arguments: Any, timeout_factor: float = 1) -> Any:
         if self._child is None or gpu != self._gpu:
             self.close()
             self._child = Child(self._checker, self._folder, gpu, *self._more, log=self._folder / "log")
             self._gpu = gpu
         self._child.send(method, *arguments)
-        return self._child.wait(longer * self._timeout)
+        return self._child.wait(timeout_factor * self._timeout)
 
     def close(self) -> None:
         if self._child is not None:

@@ -25,7 +25,7 @@ from torch import Tensor, nn
 
 from aiprod.cli.diagnosis.doctor import PACKAGES, version_of
 from aiprod.cli.gpu_check.context import CannotRunError, CheckContext
-from aiprod.cli.gpu_check.full_gpu import FULL_GPU
+from aiprod.cli.gpu_check.full_gpu import FULL_GPU_CHECKS
 from aiprod.cli.gpu_check.gpu_speeds import check_speeds
 from aiprod.cli.gpu_check.large_kernels import NO_FLOAT8_REASON, large_kernel_checks, require_triton
 from aiprod.cli.gpu_check.measurements import Measured, Measurement
@@ -64,7 +64,7 @@ KERNEL_PACKAGES = ("diffusers", "triton", "flash-attn", "flash-attn-3", "flash-a
 VISIBLE_DEVICES = "CUDA_VISIBLE_DEVICES"
 REPORTED_VARIABLES = (VISIBLE_DEVICES, DEVICE_VARIABLE, *ALLOCATOR_VARIABLES)  # the only environment variables that the report includes
 COMPILABLE_DEVICES = ("cpu", "cuda", "mps", "xpu")  # the device types that torch.compile supports
-LOUDNESS_WINDOW = 2048  # audio samples that are averaged before two waveforms are compared
+LOUDNESS_WINDOW_SAMPLES = 2048  # averaged before two waveforms are compared
 # The largest relative error that passes, for each precision.
 # After a few layers, the error from rounding is about a third of the tolerance. A wrong kernel has an error of about 1.
 FLOAT32_TOLERANCE = 0.02  # GPUs compute float32 in TF32, with 10 bits of mantissa, and frames are rounded to 8 bits
@@ -164,17 +164,14 @@ def _attention(context: CheckContext, *, is_masked: bool) -> tuple[Callable[[], 
 
 @dataclass(frozen=True)
 class Model:
-    """Describes a family to check, and its videos as (frames, height, width).
-
-    `small` is for devices without CUDA, `large` keeps a GPU busy, and `tiled` needs several VAE tiles.
-    """
+    """Describes a family to check, and its videos as (frames, height, width)."""
 
     architecture: str
-    plain: Options
-    fields: Options
-    small: tuple[int, int, int]
-    large: tuple[int, int, int]
-    tiled: tuple[int, int, int] = (1, 1, 1)
+    plain_options: Options
+    request_fields: Options
+    small_video: tuple[int, int, int]  # for devices without CUDA
+    large_video: tuple[int, int, int]  # keeps a GPU busy
+    tiled_video: tuple[int, int, int] = (1, 1, 1)  # needs several VAE tiles
 
 
 PLAIN = {"precision": "float32", "attention": "native"}
@@ -182,66 +179,68 @@ PROMPT = "a big red ball bounces on a navy background"
 GUIDED = {"num_inference_steps": 2, "guidance_scale": 2.0, "negative_prompt": "blurred"}
 ONE_STAGE = GUIDED | {"pipeline": "ti2vid_one_stage", "skip_guidance": {"scale": 0.0}}
 MODELS = {
-    "miniature": Model("aiprod", PLAIN, {"pipeline": "distilled"}, small=(9, 64, 64), large=(33, 128, 128)),
-    "wan": Model("diffusers", PLAIN, GUIDED, small=(5, 64, 64), large=(17, 512, 512), tiled=(5, 64, 320)),
-    "ltx2": Model("ltx2", PLAIN | {"variant": "dev"}, ONE_STAGE, small=(9, 64, 128), large=(33, 1024, 1024), tiled=(9, 64, 1024)),
+    "miniature": Model("aiprod", PLAIN, {"pipeline": "distilled"}, small_video=(9, 64, 64), large_video=(33, 128, 128)),
+    "wan": Model("diffusers", PLAIN, GUIDED, small_video=(5, 64, 64), large_video=(17, 512, 512), tiled_video=(5, 64, 320)),
+    "ltx2": Model(
+        "ltx2", PLAIN | {"variant": "dev"}, ONE_STAGE, small_video=(9, 64, 128), large_video=(33, 1024, 1024), tiled_video=(9, 64, 1024)
+    ),
 }
 
 
 @dataclass(frozen=True)
 class RequestCheck:
-    """Compares a request to a model with the options `own` against one without them. Both sides get the options `both`.
-
-    With `on_cpu` the reference runs on the CPU. `shared` names the stage that is split across ranks, at most `max_ranks`.
-    """
+    """Compares a request to a model with `tested_options` against one without them. Both sides get `common_options`."""
 
     model: str
     tolerance: float
-    own: Options = field(default_factory=dict[str, Any])
-    both: Options = field(default_factory=dict[str, Any])
-    on_cpu: bool = False
-    shared: str | None = None
+    tested_options: Options = field(default_factory=dict[str, Any])
+    common_options: Options = field(default_factory=dict[str, Any])
+    reference_on_cpu: bool = False
+    sharded_stage: str | None = None  # the stage that is split across ranks, at most `max_ranks`
     max_ranks: int = 8
     fields: Options = field(default_factory=dict[str, Any])  # request fields, in addition to the model's
     folder: str | None = None  # the name of another small model of the same family
 
     @property
     def reference(self) -> str:
-        precision = self.both.get("precision", "float32")
-        plain = "reference: true in" if self.both.get("reference") else "plain"
-        if self.on_cpu:
+        precision = self.common_options.get("precision", "float32")
+        plain = "reference: true in" if self.common_options.get("reference") else "plain"
+        if self.reference_on_cpu:
             return "the CPU"
-        return "one GPU" if self.shared else f"{plain} {precision}"
+        return "one GPU" if self.sharded_stage else f"{plain} {precision}"
 
     def prepare(self, context: CheckContext) -> tuple[Computation, Computation]:
         model = MODELS[self.model]
         heads = 8 if context.is_large else 2
-        if self.shared and context.num_gpus < 2:
+        if self.sharded_stage and context.num_gpus < 2:
             raise CannotRunError("this needs two GPUs")
-        if self.own.get("compile") and context.device.type not in COMPILABLE_DEVICES:
+        if self.tested_options.get("compile") and context.device.type not in COMPILABLE_DEVICES:
             raise CannotRunError(
                 f"PyTorch does not compile for {context.device.type}; with {DEVICE_VARIABLE}=cpu this is checked on the CPU"
             )
         if self.model != "miniature":
             _need_diffusers()
         weights = {} if self.model == "miniature" else {"weights": str(small_model(self.folder or self.model, context.folder, heads=heads))}
-        plain, own = (make_family(self.model, **weights, **{**model.plain, **self.both, **more}) for more in ({}, self.own))
-        if "tiling" in self.both:
-            video = model.tiled
-        elif context.is_large and not self.on_cpu:
-            video = model.large
+        plain, own = (
+            make_family(self.model, **weights, **{**model.plain_options, **self.common_options, **more})
+            for more in ({}, self.tested_options)
+        )
+        if "tiling" in self.common_options:
+            video = model.tiled_video
+        elif context.is_large and not self.reference_on_cpu:
+            video = model.large_video
         else:
-            video = model.small
-        fields = {"prompt": PROMPT, "seed": 0, **model.fields, **self.fields}
+            video = model.small_video
+        fields = {"prompt": PROMPT, "seed": 0, **model.request_fields, **self.fields}
         plan = parse_request(fields | dict(zip(("num_frames", "height", "width"), video, strict=True)), family=own).plan(own)
         count = 2 ** int(math.log2(min(context.num_gpus, heads, self.max_ranks)))
         try:
-            work = _load(own, plan, context, ranks={} if self.shared is None else {self.shared: Ranks(count, _start_rank)})
+            work = _load(own, plan, context, ranks={} if self.sharded_stage is None else {self.sharded_stage: Ranks(count, _start_rank)})
         except UnsupportedOptionError as error:  # any other error at the start fails the check
             raise CannotRunError(error.message) from error
-        if self.own.get("cuda_graphs"):
+        if self.tested_options.get("cuda_graphs"):
             work = partial(_replaying, work)
-        return work, _load(plain, plan, replace(context, device=CPU) if self.on_cpu else context, ranks={})
+        return work, _load(plain, plan, replace(context, device=CPU) if self.reference_on_cpu else context, ranks={})
 
 
 def _load(family: Family, plan: Plan, context: CheckContext, *, ranks: Mapping[str, Ranks]) -> Computation:
@@ -282,7 +281,7 @@ def _numbers(result: Any) -> Tensor:
         case Latents():
             return result.video
         case Waveform():  # compare loudness over time, since a vocoder's phases change with rounding
-            return F.avg_pool1d(result.samples.abs(), LOUDNESS_WINDOW)
+            return F.avg_pool1d(result.samples.abs(), LOUDNESS_WINDOW_SAMPLES)
         case TensorTree():
             return _numbers(result.open(CPU))
         case Tensor():
@@ -328,7 +327,7 @@ def _checks_of(name: str) -> Iterator[tuple[str, Check]]:
     served = partial(RequestCheck, name)
     choices: Mapping[str, tuple[str, ...]] = getattr(architecture.options, "choices", {})
     half = {"precision": "bfloat16"}
-    yield "precision float32", served(FLOAT32_TOLERANCE, on_cpu=True)
+    yield "precision float32", served(FLOAT32_TOLERANCE, reference_on_cpu=True)
     for precision in choices.get("precision", half.values()):
         if precision != "float32":
             yield (
@@ -346,27 +345,33 @@ def _checks_of(name: str) -> Iterator[tuple[str, Check]]:
     if "offload" in choices:
         yield f"offload {GROUP_OFFLOAD}", served(BFLOAT16_TOLERANCE, {"offload": GROUP_OFFLOAD}, half)
         yield f"offload {GROUP_OFFLOAD} in {FLOAT8}", served(BFLOAT16_TOLERANCE, {"offload": GROUP_OFFLOAD}, {"precision": FLOAT8})
-    yield "cache", served(FLOAT32_TOLERANCE, both={"cache": 1e9}, on_cpu=True)  # skips whenever it can, so that both sides skip the same
+    yield (
+        "cache",
+        served(FLOAT32_TOLERANCE, common_options={"cache": 1e9}, reference_on_cpu=True),
+    )  # skips whenever it can, so that both sides skip the same
     if "tiling" in choices:
-        yield "tiling", served(FLOAT32_TOLERANCE, both={"tiling": "always"}, on_cpu=True)
+        yield "tiling", served(FLOAT32_TOLERANCE, common_options={"tiling": "always"}, reference_on_cpu=True)
     yield "compile", served(BFLOAT16_TOLERANCE, {"compile": True}, half)
     if FLOAT8_PRODUCTS in choices.get("precision", ()):
         yield f"compile in {FLOAT8_PRODUCTS}", served(EIGHT_BIT_TOLERANCE, {"compile": True, "precision": FLOAT8_PRODUCTS})
     yield "cuda_graphs", served(BFLOAT16_TOLERANCE, {"cuda_graphs": True}, half)
     if architecture.stages["denoiser"].can_shard:
-        yield "cuda_graphs on ranks", served(BFLOAT16_TOLERANCE, {"cuda_graphs": True}, half, shared="denoiser")
+        yield "cuda_graphs on ranks", served(BFLOAT16_TOLERANCE, {"cuda_graphs": True}, half, sharded_stage="denoiser")
         for mode in [each for each in choices.get("parallel", ["sequence"]) if each != AUTO]:
             own = {"parallel": mode} if "parallel" in choices else {}
-            yield f"parallel {mode}", served(BFLOAT16_TOLERANCE, own, half, shared="denoiser", max_ranks=2 if mode == "guidance" else 8)
+            yield (
+                f"parallel {mode}",
+                served(BFLOAT16_TOLERANCE, own, half, sharded_stage="denoiser", max_ranks=2 if mode == "guidance" else 8),
+            )
     if architecture.stages["vae_decoder"].can_shard:
-        yield "parallel tiles", served(FLOAT32_TOLERANCE, both={"tiling": "always"}, shared="vae_decoder", max_ranks=2)
+        yield "parallel tiles", served(FLOAT32_TOLERANCE, common_options={"tiling": "always"}, sharded_stage="vae_decoder", max_ranks=2)
 
 
 CHECKS: Mapping[str, Check | Measurement] = {
     SPEEDS_CHECK: Measurement(check_speeds),
     **{f"kernel {name}": Kernel(partial(_fused, each)) for name, each in fused.all_kernels().items()},
     **dict(large_kernel_checks()),
-    **FULL_GPU,
+    **FULL_GPU_CHECKS,
     "kernel float8 product": Kernel(_product, BFLOAT16_TOLERANCE),
     "lora merged for a call": Kernel(partial(_lora, is_merged=True)),
     "lora added in place": Kernel(partial(_lora, is_merged=False)),

@@ -32,7 +32,7 @@ from aiprod_components.devices.out_of_memory import is_out_of_memory
 # The shape of the test convolution: the last block of LTX-2's decoder at 1536x1024, with fewer frames.
 CHANNELS = 128
 FRAMES = 34
-SIDES = (256, 384)  # height and width
+HEIGHT_AND_WIDTH = (256, 384)
 NEEDED_BYTES = 5e9  # the convolution check needs this much for the input, the output, and a workspace with a copy of each
 # The convolution check fills the GPU until this multiple of the input's size is free. The output then fits, but no workspace.
 FREE_PER_INPUT_BYTE = 1.3
@@ -69,7 +69,7 @@ class ConvolutionCost:
 def _check_allocation(context: CheckContext) -> Measured:
     """Request more memory than is free, and report how that fails."""
     _require_dedicated_memory(context)
-    with _filled_gpu(leaving=FREE_BYTES):
+    with _filled_gpu(leaving_bytes=FREE_BYTES):
         failure = _catch_allocation_failure(partial(torch.empty, int(2 * FREE_BYTES), dtype=torch.uint8, device="cuda"))
     if failure is None:
         # A summary is printed after the check's name, so it begins with a verb.
@@ -82,9 +82,9 @@ def _check_convolution(layout: torch.memory_format, context: CheckContext) -> Me
     _require_dedicated_memory(context)
     require_free_memory(NEEDED_BYTES)
     weight = _noise(CHANNELS, CHANNELS, 3, 3, 3, layout=layout)
-    before = _time_convolution(_noise(1, CHANNELS, FRAMES, *SIDES, layout=layout), weight)
-    x = _noise(1, CHANNELS, FRAMES + 1, *SIDES, layout=layout)  # a shape for which torch has no engine yet
-    with _filled_gpu(leaving=FREE_PER_INPUT_BYTE * x.nbytes):
+    before = _time_convolution(_noise(1, CHANNELS, FRAMES, *HEIGHT_AND_WIDTH, layout=layout), weight)
+    x = _noise(1, CHANNELS, FRAMES + 1, *HEIGHT_AND_WIDTH, layout=layout)  # a shape for which torch has no engine yet
+    with _filled_gpu(leaving_bytes=FREE_PER_INPUT_BYTE * x.nbytes):
         failure = _catch_allocation_failure(partial(_convolve, x, weight))
     afterwards = _time_convolution(x, weight)
     slowdown = afterwards.seconds_per_frame / before.seconds_per_frame
@@ -108,8 +108,8 @@ def _require_dedicated_memory(context: CheckContext) -> None:
 
 
 @contextmanager
-def _filled_gpu(*, leaving: float) -> Iterator[None]:
-    ballast = torch.empty(max(int(free_bytes() - leaving), 0), dtype=torch.uint8, device="cuda")
+def _filled_gpu(*, leaving_bytes: float) -> Iterator[None]:
+    ballast = torch.empty(max(int(free_bytes() - leaving_bytes), 0), dtype=torch.uint8, device="cuda")
     try:
         yield
     finally:
@@ -145,7 +145,7 @@ def _time_convolution(x: Tensor, weight: Tensor) -> ConvolutionCost:
     return ConvolutionCost(rounded(seconds / frames), round(workspace / 1e9, 2))
 
 
-FULL_GPU: Mapping[str, Measurement] = {
+FULL_GPU_CHECKS: Mapping[str, Measurement] = {
     "full card allocation": Measurement(_check_allocation),
     "full card convolution with channels first": Measurement(partial(_check_convolution, torch.contiguous_format)),
     "full card convolution with channels last": Measurement(partial(_check_convolution, torch.channels_last_3d)),

@@ -35,10 +35,10 @@ DECODER_SHAPE = (6, 352, 640, 256)
 COPY_BYTES = 500_000_000  # bytes per copy, far more than a GPU's caches hold
 NEEDED_BYTES = 3e9  # free bytes that the check needs; the float32 matmul takes the most
 TIMING_SECONDS = 1.0  # how long each speed is timed; the GPU's clock needs that long to settle under its power limit
-# The host's time to launch a kernel is measured in ROUNDS rounds of LAUNCHES launches, and the median is reported.
+# The host's time to launch a kernel is measured in LAUNCH_ROUNDS rounds of LAUNCHES_PER_ROUND launches, and the median is reported.
 # A round must fit into the driver's launch queue. Otherwise the host would wait for the GPU.
-LAUNCHES = 500
-ROUNDS = 11
+LAUNCHES_PER_ROUND = 500
+LAUNCH_ROUNDS = 11
 MIN_TF32_CAPABILITY = 8  # the first compute capability that supports TF32
 
 # PyTorch's fused attention backends, by their names in the report.
@@ -99,7 +99,7 @@ def _time_matmuls(device: torch.device, dtype: torch.dtype) -> dict[Precision, f
     with matmul_precision(FULL):
         seconds["float32"] = time_call(in_float32, duration=TIMING_SECONDS)
     flops = 2 * TOKENS * WIDTH * FEED_FORWARD_WIDTH
-    return {numbers: rounded(flops / each / 1e12) for numbers, each in seconds.items()}
+    return {precision: rounded(flops / each / 1e12) for precision, each in seconds.items()}
 
 
 def _time_attention(dtype: torch.dtype) -> dict[str, float]:
@@ -145,17 +145,17 @@ def _time_copy() -> float:
 def _time_launch() -> float:
     x = _noise(HEAD_DIM, dtype=torch.float32)
     rounds: list[float] = []
-    for _ in range(ROUNDS):
+    for _ in range(LAUNCH_ROUNDS):
         torch.cuda.synchronize()
         began = perf_counter()
-        for _ in range(LAUNCHES):
+        for _ in range(LAUNCHES_PER_ROUND):
             torch.add(x, x)
-        rounds.append((perf_counter() - began) / LAUNCHES)
+        rounds.append((perf_counter() - began) / LAUNCHES_PER_ROUND)
     return rounded(median(rounds))
 
 
 def _describe(gpu: MeasuredGPU) -> str:
-    products = ", ".join(f"{numbers} {speed:g}" for numbers, speed in gpu.products.items())
+    products = ", ".join(f"{precision} {speed:g}" for precision, speed in gpu.products.items())
     attention = ", ".join(f"{backend} {speed:g}" for backend, speed in gpu.attention.items())
     lines = (
         f"{gpu.name} with {gpu.memory_gb:g} GB, {'with' if gpu.has_bfloat16 else 'without'} bfloat16",

@@ -37,70 +37,75 @@ TIMING_SECONDS = 0.1  # seconds for which each kernel is timed
 TOLERANCE_16_BIT = 0.02  # tolerated relative error with 16-bit floats; a wrong kernel is off by about 1
 TOLERANCE_FP8 = 0.07  # the same with FP8
 HEAD_DIM = 128  # channels per attention head
-EPSILON = 1e-6  # of the normalizations
+NORM_EPSILON = 1e-6
 # Each model's number of attention heads, and the tokens of its default video.
-TRANSFORMERS = {"Wan 5B": (24, 27_280), "Wan 14B": (40, 75_600), "LTX-2": (32, 24_576)}
+HEADS_AND_TOKENS = {"Wan 5B": (24, 27_280), "Wan 14B": (40, 75_600), "LTX-2": (32, 24_576)}
 FEED_FORWARD_WIDTHS = {"Wan 5B": 14_336, "Wan 14B": 13_824, "LTX-2": 16_384}  # hidden widths
 # The sizes of MiniMax-H3.
 H3_TOKENS = 37_760
 H3_WIDTH = 5376
 H3_GROUPS = 9  # groups of tokens; the tokens of a group share their modulation (gate, shift and scale)
 H3_HEADS = 56
-H3_ANGLES = 48  # rotary angles per token
-H3_FEED_FORWARD = 14_336
+H3_ROTARY_ANGLES = 48  # per token
+H3_FEED_FORWARD_WIDTH = 14_336
 # The height, width and channels of activations in Wan's VAE decoders. For these kernels, the height serves as the token count.
 DECODER_FRAME_SHAPES = {"Wan 5B, 256 channels": (352, 640, 256), "Wan 5B, 512 channels": (352, 640, 512), "Wan 14B": (720, 1280, 96)}
 
 
-# Each function below builds random arguments for one kernel. `noise(*shape)` returns a random tensor, and `count` is the token count.
-def _norm(model: str, noise: DrawRandom, count: int) -> Arguments:
-    width = HEAD_DIM * TRANSFORMERS[model][0]
+# Each function below builds random arguments for one kernel. `noise(*shape)` returns a random tensor.
+def _norm(model: str, noise: DrawRandom, token_count: int) -> Arguments:
+    width = HEAD_DIM * HEADS_AND_TOKENS[model][0]
     kind = "rms" if model == "LTX-2" else "layer"
     # The tokens, and a norm without a weight but with a shift and a scale.
-    return noise(1, count, width), Norm(kind, EPSILON, None, noise(1, 1, width), noise(1, 1, width))
+    return noise(1, token_count, width), Norm(kind, NORM_EPSILON, None, noise(1, 1, width), noise(1, 1, width))
 
 
-def _sum(model: str, noise: DrawRandom, count: int) -> Arguments:
-    width = HEAD_DIM * TRANSFORMERS[model][0]
+def _sum(model: str, noise: DrawRandom, token_count: int) -> Arguments:
+    width = HEAD_DIM * HEADS_AND_TOKENS[model][0]
     # `x`, `update` and `gate`, for x + gate * update.
-    return noise(1, count, width), noise(1, count, width), noise(1, 1, width)
+    return noise(1, token_count, width), noise(1, token_count, width), noise(1, 1, width)
 
 
-def _sum_and_norm(model: str, noise: DrawRandom, count: int) -> Arguments:
+def _sum_and_norm(model: str, noise: DrawRandom, token_count: int) -> Arguments:
     _, norm = _norm(model, noise, 1)
-    return *_sum(model, noise, count), norm
+    return *_sum(model, noise, token_count), norm
 
 
-def _rotation(model: str, noise: DrawRandom, count: int) -> Arguments:
-    heads, _ = TRANSFORMERS[model]
+def _rotation(model: str, noise: DrawRandom, token_count: int) -> Arguments:
+    heads, _ = HEADS_AND_TOKENS[model]
     is_interleaved = model != "LTX-2"
-    angles = noise(1, count, 1 if is_interleaved else heads, HEAD_DIM // 2).float()
-    return noise(1, count, heads * HEAD_DIM), noise(heads * HEAD_DIM), EPSILON, Angles(angles.cos(), angles.sin(), is_interleaved)
+    angles = noise(1, token_count, 1 if is_interleaved else heads, HEAD_DIM // 2).float()
+    return (
+        noise(1, token_count, heads * HEAD_DIM),
+        noise(heads * HEAD_DIM),
+        NORM_EPSILON,
+        Angles(angles.cos(), angles.sin(), is_interleaved),
+    )
 
 
-def _gates(model: str, noise: DrawRandom, count: int) -> Arguments:
-    heads, _ = TRANSFORMERS[model]
-    return noise(1, count, heads, HEAD_DIM), noise(1, count, heads)
+def _gates(model: str, noise: DrawRandom, token_count: int) -> Arguments:
+    heads, _ = HEADS_AND_TOKENS[model]
+    return noise(1, token_count, heads, HEAD_DIM), noise(1, token_count, heads)
 
 
-def _numbered_sum_and_norm(noise: DrawRandom, count: int) -> Arguments:
-    x = noise(1, count, H3_WIDTH)
+def _numbered_sum_and_norm(noise: DrawRandom, token_count: int) -> Arguments:
+    x = noise(1, token_count, H3_WIDTH)
     gate, shift, scale = noise(1, H3_GROUPS, 3, H3_WIDTH).unbind(dim=2)
-    groups = torch.arange(count, device=x.device) % H3_GROUPS
-    return x, noise(1, count, H3_WIDTH), gate, Norm("rms", EPSILON, noise(H3_WIDTH), shift, scale), groups
+    groups = torch.arange(token_count, device=x.device) % H3_GROUPS
+    return x, noise(1, token_count, H3_WIDTH), gate, Norm("rms", NORM_EPSILON, noise(H3_WIDTH), shift, scale), groups
 
 
-def _rotated_heads(noise: DrawRandom, count: int) -> Arguments:
-    angles = noise(count, H3_ANGLES).float()
-    return noise(1, count, H3_HEADS, HEAD_DIM), noise(HEAD_DIM), EPSILON, angles.cos(), angles.sin()
+def _rotated_heads(noise: DrawRandom, token_count: int) -> Arguments:
+    angles = noise(token_count, H3_ROTARY_ANGLES).float()
+    return noise(1, token_count, H3_HEADS, HEAD_DIM), noise(HEAD_DIM), NORM_EPSILON, angles.cos(), angles.sin()
 
 
-def _gated_rows(noise: DrawRandom, count: int) -> Arguments:
-    return (noise(1, count, 2 * H3_FEED_FORWARD),)
+def _gated_rows(noise: DrawRandom, token_count: int) -> Arguments:
+    return (noise(1, token_count, 2 * H3_FEED_FORWARD_WIDTH),)
 
 
-def _rows(model: str, noise: DrawRandom, count: int) -> Arguments:
-    return (noise(count, FEED_FORWARD_WIDTHS[model]),)
+def _rows(model: str, noise: DrawRandom, token_count: int) -> Arguments:
+    return (noise(token_count, FEED_FORWARD_WIDTHS[model]),)
 
 
 def _activation(decoder: str, noise: DrawRandom, height: int) -> Arguments:
@@ -114,7 +119,7 @@ def _shortcut(decoder: str, noise: DrawRandom, height: int) -> Arguments:
 
 
 def _in_transformers(arguments: Callable[[str, DrawRandom, int], Arguments]) -> dict[str, Case]:
-    return {model: (partial(arguments, model), count) for model, (_, count) in TRANSFORMERS.items()}
+    return {model: (partial(arguments, model), token_count) for model, (_, token_count) in HEADS_AND_TOKENS.items()}
 
 
 def _in_decoders(arguments: Callable[[str, DrawRandom, int], Arguments]) -> dict[str, Case]:
@@ -158,8 +163,8 @@ def require_triton(kernel: AnyKernel, context: CheckContext) -> None:
 def _check_offsets(kernel: AnyKernel, context: CheckContext) -> Measured:
     trial = kernel.variants[0]
     first, *_ = trial(_outline, COMPARED_TOKENS)
-    count = COMPARED_TOKENS * math.ceil(OVERFLOW_ELEMENTS / first.numel())
-    return check_cases(kernel, {f"{count:,} tokens": (trial, count)}, context)
+    token_count = COMPARED_TOKENS * math.ceil(OVERFLOW_ELEMENTS / first.numel())
+    return check_cases(kernel, {f"{token_count:,} tokens": (trial, token_count)}, context)
 
 
 def check_cases(kernel: AnyKernel, cases: Mapping[str, Case], context: CheckContext) -> Measured:
@@ -169,8 +174,8 @@ def check_cases(kernel: AnyKernel, cases: Mapping[str, Case], context: CheckCont
     said: list[str] = []
     errors: list[str] = []
     tolerance = TOLERANCE_FP8 if kernel is float8.narrow else TOLERANCE_16_BIT
-    for name, (trial, count) in cases.items():
-        error, speed = _run(kernel, trial, count)
+    for name, (trial, token_count) in cases.items():
+        error, speed = _run(kernel, trial, token_count)
         figures[name] = {"error": rounded(error) if math.isfinite(error) else None, "gb_per_second": rounded(speed)}
         said.append(f"{name}: error {error:.1e}, {speed:.0f} GB/s")
         if not error <= tolerance:
@@ -178,15 +183,15 @@ def check_cases(kernel: AnyKernel, cases: Mapping[str, Case], context: CheckCont
     return Measured("; ".join(said), figures, error=errors[0] if errors else None)
 
 
-def _run(kernel: AnyKernel, trial: Trial, count: int) -> tuple[float, float]:
+def _run(kernel: AnyKernel, trial: Trial, token_count: int) -> tuple[float, float]:
     """Return the largest error of the kernel's results, and the GB/s that it reads and writes."""
-    outlined = trial(_outline, count)
+    outlined = trial(_outline, token_count)
     tensors = [*_tensors(outlined), *_tensors(kernel.plain(*outlined))]
     require_free_memory(MEMORY_HEADROOM * sum(each.untyped_storage().nbytes() for each in tensors))
     torch.manual_seed(0)
-    given = trial(lambda *sizes: torch.randn(sizes, device="cuda", dtype=half_precision_dtype()), count)
-    expected = kernel.plain(*take_samples(given, count))  # first, since a kernel may overwrite its arguments
-    made = take_samples(kernel.triton(*given), count)
+    given = trial(lambda *sizes: torch.randn(sizes, device="cuda", dtype=half_precision_dtype()), token_count)
+    expected = kernel.plain(*take_samples(given, token_count))  # first, since a kernel may overwrite its arguments
+    made = take_samples(kernel.triton(*given), token_count)
     pairs = zip(_tensors(made), _tensors(expected), strict=True)
     errors = [(own.float() - plain.float()).norm() / plain.float().norm() for own, plain in pairs]
     seconds = time_call(partial(kernel.triton, *given), duration=TIMING_SECONDS)
@@ -197,15 +202,15 @@ def _outline(*sizes: int) -> Tensor:
     return torch.empty(sizes, device="meta", dtype=torch.bfloat16)
 
 
-def take_samples(value: Any, count: int) -> Any:
-    """Copy evenly spaced tokens, the last one among them, out of all tensors that have `count` of them."""
-    if isinstance(value, Tensor) and count in value.shape:
-        axis = value.shape.index(count)
+def take_samples(value: Any, token_count: int) -> Any:
+    """Copy evenly spaced tokens, the last one among them, out of all tensors that have `token_count` of them."""
+    if isinstance(value, Tensor) and token_count in value.shape:
+        axis = value.shape.index(token_count)
         return value.unflatten(axis, (COMPARED_TOKENS, -1)).select(axis + 1, -1).clone()
     if isinstance(value, Angles | Norm):
-        return type(value)(*take_samples(tuple(value), count))
+        return type(value)(*take_samples(tuple(value), token_count))
     if isinstance(value, tuple):
-        return tuple(take_samples(each, count) for each in value)
+        return tuple(take_samples(each, token_count) for each in value)
     return value
 
 

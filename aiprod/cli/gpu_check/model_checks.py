@@ -39,9 +39,9 @@ LISTED_KERNELS = 16  # kernels per step in the JSON report
 SHOWN_KERNELS = 3  # kernels per step in the printed summary
 SHOWN_NAME_LENGTH = 90  # characters printed of a kernel's name
 # One check compares the model's frames with those that it makes without optimized kernels (the option `reference`).
-MIN_PSNR = 20.0  # in dB; a lower PSNR indicates a faulty kernel
+MIN_PSNR_DB = 20.0  # a lower PSNR indicates a faulty kernel
 # The min standard deviation of the pixels (0 to 255) for that comparison. Flatter frames would match even with a faulty kernel.
-MIN_DEVIATION = 10.0
+MIN_PIXEL_DEVIATION = 10.0
 
 
 class ModelChecks:
@@ -208,8 +208,8 @@ def compare_frames(own: Tensor, plain: Tensor) -> Measured:
     psnr = 10 * math.log10(255**2 / squared) if squared else math.inf
     figures = {"psnr": round(psnr, 1) if squared else None, "deviation": round(deviation, 1)}
     summary = f"PSNR {psnr:.1f} dB against reference: true" if squared else "equal to those of reference: true"
-    if psnr < MIN_PSNR:
-        return Measured(summary, figures, error=f"{summary}, less than {MIN_PSNR:g}; serve the model with that arg")
-    if deviation < MIN_DEVIATION:
+    if psnr < MIN_PSNR_DB:
+        return Measured(summary, figures, error=f"{summary}, less than {MIN_PSNR_DB:g}; serve the model with that arg")
+    if deviation < MIN_PIXEL_DEVIATION:
         raise CannotRunError(f"{summary}, but the frames are too flat to tell: they vary by {deviation:.0f} of 255")
     return Measured(summary, figures)

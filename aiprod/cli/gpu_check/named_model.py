@@ -14,7 +14,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.plan import Plan
 
-FEW_STEPS = 2  # the number of denoising steps in `short_plan`
+SHORT_PLAN_STEPS = 2  # denoising steps
 
 
 @dataclass(frozen=True)
@@ -40,10 +40,10 @@ class NamedModel:
         return planned.plan
 
     def short_plan(self, family: Family, **more: Any) -> Plan:
-        """Plan the request with FEW_STEPS denoising steps, unless the request or the model fixes the number of steps."""
+        """Plan the request with SHORT_PLAN_STEPS denoising steps, unless the request or the model fixes the number of steps."""
         if "num_inference_steps" not in self.request:
             with suppress(InvalidRequestError):
-                return self.plan(family, num_inference_steps=FEW_STEPS, **more)
+                return self.plan(family, num_inference_steps=SHORT_PLAN_STEPS, **more)
         return self.plan(family, **more)
 
     def fetch(self) -> None:

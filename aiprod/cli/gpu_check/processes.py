@@ -16,7 +16,7 @@ from typing import Any
 
 from aiprod_components.errors import UnavailableError
 
-PROCESSES = multiprocessing.get_context("spawn")  # CUDA does not survive a fork
+SPAWN_CONTEXT = multiprocessing.get_context("spawn")  # CUDA does not survive a fork
 LOG_TAIL_CHARACTERS = 4000  # characters from the end of the child's log that an error includes
 EXIT_SECONDS = 10.0  # seconds that an idle child gets to exit before it is killed
 
@@ -37,25 +37,25 @@ class Child:
     """
 
     def __init__(self, maker: str, *arguments: Any, log: Path | None = None) -> None:
-        self._pipe, child_end = PROCESSES.Pipe()
-        self._process = PROCESSES.Process(target=_serve_calls, args=(child_end, log, maker, arguments))
+        self._pipe, child_end = SPAWN_CONTEXT.Pipe()
+        self._process = SPAWN_CONTEXT.Process(target=_serve_calls, args=(child_end, log, maker, arguments))
         self._log = log
         # multiprocessing starts `python -c`. Without this variable, the child would import modules from the current folder.
         os.environ["PYTHONSAFEPATH"] = "1"
         self._process.start()
         child_end.close()
-        self._pending = 1  # the number of replies still to come; the first reply says that the object is built
+        self._pending_replies = 1  # the first reply says that the object is built
 
     def send(self, method: str, *arguments: Any) -> None:
         """Call a method of the object, without waiting for the result."""
         with suppress(OSError):  # if the child has ended, `wait` reports that
             self._pipe.send((method, arguments))
-        self._pending += 1
+        self._pending_replies += 1
 
     def wait(self, timeout: float | None) -> Any:
         """Wait until all calls have returned, and return the last one's result. Raises ChildError."""
         reply = None
-        while self._pending:
+        while self._pending_replies:
             try:
                 if not self._pipe.poll(timeout):
                     raise ChildError(f"no answer within {timeout:.0f} s", output=self._output())
@@ -65,14 +65,14 @@ class Child:
                 code = self._process.exitcode or 0
                 how = f"by {signal.Signals(-code).name}" if code < 0 else f"with code {code}"
                 raise ChildError(f"its process ended {how}", output=self._output()) from error
-            self._pending -= 1
+            self._pending_replies -= 1
         return reply
 
     def wait_for_end(self) -> None:
         multiprocessing.connection.wait([self._process.sentinel])
 
     def end(self) -> None:
-        if not self._pending:  # an idle process ends by itself, and then frees its semaphores
+        if not self._pending_replies:  # an idle process ends by itself, and then frees its semaphores
             self._pipe.close()
             self._process.join(EXIT_SECONDS)
         if self._log is not None and self._process.pid is not None:

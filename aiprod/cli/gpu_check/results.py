@@ -1,4 +1,7 @@
-"""Define the results of `aiprod doctor --gpu`. The command runs its checks in a child process, which sends these records back."""
+"""Define the results of `aiprod doctor --gpu`. The command runs its checks in a child process, which sends these records back.
+
+The names of the fields and of the checks are written to the JSON report, which calls a GPU a "card".
+"""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -29,7 +32,7 @@ class Machine:
     system: str  # the operating system
     versions: Mapping[str, str | None]  # by package; None if the package is missing
     variables: Mapping[str, str]  # the environment variables that affect GPUs
-    cards: tuple[GPU, ...] = ()
+    cards: tuple[GPU, ...] = ()  # its GPUs
     fault: str | None = None  # why torch cannot use a GPU
 
 
@@ -38,7 +41,7 @@ class Result:
     """Holds the outcome of one check.
 
     verdict            PASSED, FAILED or SKIPPED
-    card               the index of the GPU
+    card               the index of the GPU in `Machine.cards`
     reference          the label of the plain computation that the check compares with
     errors             the relative error of each named result against that reference
     seconds            the total time of a run after warm-up; `seconds_by_result` has the time of each named result

@@ -72,7 +72,7 @@ def compute_costs(steps: Mapping[str, StageNeeds], device: torch.device, measure
         return None if gpu is None or gpu.speeds is None else round(needs.seconds(gpu), 4)
 
     return {
-        name: ComputedCost(seconds(needs, measured_gpu), seconds(needs, sheet), round(needs.working / 1e9, 2))
+        name: ComputedCost(seconds(needs, measured_gpu), seconds(needs, sheet), round(needs.working_bytes / 1e9, 2))
         for name, needs in steps.items()
     }
 

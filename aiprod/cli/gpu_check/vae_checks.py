@@ -27,7 +27,7 @@ StageRun = Callable[[], Tensor]  # runs the stage once, either with the optimiza
 Size = tuple[int, int, int]  # frames, height, width
 
 LARGE_SIZE: Size = (49, 480, 832)  # the video size that is used on a CUDA GPU
-CHANNELS = 16  # latent channels
+LATENT_CHANNELS = 16
 SPATIAL_COMPRESSION = 8  # the VAE's spatial compression: pixels per latent along each side
 # The tolerated error, relative to the magnitude of the output. Decoded pixels deviate from mid-grey by 20 to 30 levels
 # out of 255. So the error may be at most 0.025 x 30 = 0.75 levels, which is a PSNR of 50 dB.
@@ -40,7 +40,7 @@ TILING_TOLERANCE = 0.4
 def _decode(family: Family, size: Size, device: torch.device) -> StageRun:
     """Return a function that decodes random latents to frames."""
     frames, height, width = size
-    shape = (1, CHANNELS, 1 + frames // family.grid.time, height // SPATIAL_COMPRESSION, width // SPATIAL_COMPRESSION)
+    shape = (1, LATENT_CHANNELS, 1 + frames // family.grid.time, height // SPATIAL_COMPRESSION, width // SPATIAL_COMPRESSION)
     latents = torch.randn(shape, generator=torch.Generator().manual_seed(0))
     clip: Any = TensorTree.of(([latents], {}))  # the form in which the stages of diffusers' models pass latents
     call = DecodeVideo((clip,), VideoShape(num_frames=frames, height=height, width=width, frame_rate=16.0))

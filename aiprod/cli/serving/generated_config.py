@@ -168,7 +168,7 @@ def make_config(
     by_kind = sorted(range(len(gpus)), key=lambda number: (gpus[number] not in used, gpus.index(gpus[number])))
     threads = max(int(min(MAX_THREADS, cpus / 2)), 1)
     applications = machine_applications(layout, by_kind, threads=threads)
-    config = with_models(_shipped(), applications, layout.families, slots=layout.slots)
+    config = with_models(_shipped(), applications, layout.family_args, slots=layout.job_slots)
     kinds = ", ".join(f"{count} × {gpu.name}" for gpu, count in Counter(used).items())
     return GeneratedConfig(config, f"{kinds}; {summary_of(layout)}", choice)
 

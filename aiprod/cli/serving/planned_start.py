@@ -113,7 +113,7 @@ def planned_config(
             with suppress(ServerError):  # the check of memory warns of that
                 later = make(rehearsed())
                 is_served = later.config["applications"][0] == generated.config["applications"][0]
-                if is_served and later.choice is not None and later.choice.source:
+                if is_served and later.choice is not None and later.choice.times_source:
                     say("\n".join(figures_of(later.choice)))
 
         generated = make(rehearsed() if waits_for_rehearsal else estimate)
@@ -137,6 +137,6 @@ def needs_rehearsal(estimate: Costs, gpus: Sequence[GPUKind]) -> bool:
     if len(set(gpus)) > 1 or len(estimate.models) != 1:
         return True
     plain, *savings = estimate.models[0].variants
-    weights = [cost.weights for cost in plain.stages.values()]
+    weights = [cost.weight_bytes for cost in plain.stages.values()]
     held = sum(weights) if len(gpus) > 1 else max(weights)
     return not gpus[0].fits(held + (MAX_WORKING_BYTES if savings else 0))

@@ -105,7 +105,7 @@ def plan(
             times=None if times == TIMES else times,
             with_ranks=goal is not None,
         )
-    for note in () if named else served.absent.values():
+    for note in () if named else served.missing_file_notes.values():
         warn(note)
     with err.status("simulating"):
         choice = plan_cluster(costs, hardware.pools, goal=goal, traffic=traffic, knows_nodes=gpus is None)
@@ -133,11 +133,11 @@ def _write_layout(choice: "LayoutChoice", served: "ServedConfig", output: Path, 
     applications = cluster_applications(layout)
     if keeps_stages:
         keep_user_configs(served.config.content["applications"], applications)
-    planned = with_models(served.config.content, applications, layout.families, slots=layout.slots)
-    nodes = "one GPU or one group of ranks," if layout.has_groups else "one GPU"
+    planned = with_models(served.config.content, applications, layout.family_args, slots=layout.job_slots)
+    nodes = "one GPU or one group of ranks," if layout.has_rank_groups else "one GPU"
     title = f"Written by `aiprod capacity`, for nodes with {nodes} and their pool as the label {POOL_LABEL}."
     write_config(planned, output, comment="\n".join([title, *lines_of(choice)]))
-    read_config(output, elsewhere=served.absent)
+    read_config(output, elsewhere=served.missing_file_notes)
 
 
 def _show_layout(choice: "LayoutChoice", *, output: Path | None, as_json: bool) -> None:
@@ -183,14 +183,14 @@ def _simulate(
         workload = read_model(traffic, Traffic)
         served = read_served(config)
         known = with_estimated_times(read_model(times, Times), workload, served.families, where)
-        made = make_plan(Scenario(workload, served.families, known, where, served.slots, served.limits), promised)
+        made = make_plan(Scenario(workload, served.families, known, where, served.job_slots, served.limits), promised)
     report = report_of(made, served)
     try:
         if output is not None:
             comment = f"Written by `aiprod capacity` for the traffic {workload.name} and {slo}: {config.name} with what was planned."
             write_config(with_sizes(served, sizes_of(made), where), output, comment=comment)
             # Without its folders a config cannot be checked whole.
-            (load_config if served.absent else check_config)(output)
+            (load_config if served.missing_file_notes else check_config)(output)
             report["output"] = str(output)
     finally:  # the plan holds, whatever is wrong with the config
         if as_json:
@@ -239,9 +239,11 @@ def calibrate(
         found = calibrate_from_jobs(jobs, served, source=f"{len(jobs)} videos of {client.base_url}")
     write_times(found.times, output)
     if as_json:
-        print_json({"output": str(output), "used": found.used, "passed_over": found.skipped, "times": found.times.model_dump()})
+        print_json(
+            {"output": str(output), "used": found.used_videos, "passed_over": found.skipped_videos, "times": found.times.model_dump()}
+        )
     else:
-        err.say(f"{output}: from {found.used} videos, {found.skipped} skipped")
+        err.say(f"{output}: from {found.used_videos} videos, {found.skipped_videos} skipped")
         typer.echo(output)
 
 

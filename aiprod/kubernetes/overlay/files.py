@@ -9,7 +9,7 @@ import yaml
 
 from aiprod import default_config
 from aiprod.capacity.layouts.applications import cluster_applications
-from aiprod.capacity.layouts.control_plane import CONNECTIONS, plan_control_plane
+from aiprod.capacity.layouts.control_plane import DATABASE_CONNECTIONS, plan_control_plane
 from aiprod.capacity.layouts.layout import Layout, LayoutChoice
 from aiprod.capacity.layouts.report import lines_of
 from aiprod.capacity.pools import POOL_LABEL, Cache, Pool, Pools, StartCache
@@ -70,11 +70,11 @@ def check_paths(families: Sequence[Args]) -> None:
 
 def memory_warnings(layout: Layout, given: Pools) -> Iterator[str]:
     """Yield a warning for each planned pool that needs more RAM per GPU than the user has stated for it in `given`."""
-    sizes = {pool.name: pool.gibibytes_a_gpu for pool in given.pools}
+    sizes = {pool.name: pool.ram_gib_per_gpu for pool in given.pools}
     for pool in layout.pools:
         # A planned pool may be a part of one of the user's pools. That pool's size applies then.
         size = sizes.get(pool.name) or sizes.get(pool.part_of or "")
-        if size and size < pool.gibibytes_a_gpu:
+        if size and size < pool.ram_gib_per_gpu:
             problem = f"pool {pool.name} has memory {size}Gi per GPU, too little for its stages"
             yield f"{problem}; its pods ask for {pool.memory}, so check that the nodes have that"
 
@@ -88,7 +88,7 @@ def api_warnings(layout: Layout, given: Pools) -> Iterator[str]:
     elif control.wanted_pods > control.pods:
         problem = f"the API has {control.pods} pods, and would need {control.wanted_pods} to keep these GPUs busy with such small videos"
         yield f"{problem}; for that throughput, raise pool {pool.name} and the num_replicas of {INGRESS} and {DISPATCHER}"
-    connections = CONNECTIONS * (min(control.ingresses, pool.max) + min(control.dispatchers, pool.max))
+    connections = DATABASE_CONNECTIONS * (min(control.ingress_replicas, pool.max) + min(control.dispatcher_replicas, pool.max))
     if connections > DEFAULT_MAX_CONNECTIONS:
         yield f"the API may open {connections} connections to PostgreSQL; raise its max_connections, or use a pooler"
 
@@ -140,10 +140,10 @@ def overlay_files(choice: LayoutChoice, site: Site, given: Pools, *, claimed: in
 
 def _pools(layout: Layout, site: Site, given: Pools, *, claimed: int) -> Pools:
     """Return the planned pools, with the operator's other pools and volumes or else defaults."""
-    models = given.models or (MODELS_CLAIM if any(map(local_paths, layout.families)) else None)
+    models = given.models or (MODELS_CLAIM if any(map(local_paths, layout.family_args)) else None)
     cache = given.cache
     converted = given.start_cache
-    if sources := {source for args in layout.families for source in hub_names(args).values()}:
+    if sources := {source for args in layout.family_args for source in hub_names(args).values()}:
         fetched = sum(map(download_gigabytes, sources))
         # Converted weights are no larger than their files, and are cached only while a fraction of the volume is free.
         needed = math.ceil((2 * fetched + SPARE_GB) / (1 - FREE_FRACTION))
@@ -176,7 +176,7 @@ def _cpu_pools(layout: Layout, given: Pools) -> list[Pool]:
 
 def _serve_config(layout: Layout, site: Site, api_pool: Pool) -> Object:
     control = plan_control_plane(layout)
-    replicas = {INGRESS: min(control.ingresses, api_pool.max), DISPATCHER: min(control.dispatchers, api_pool.max)}
+    replicas = {INGRESS: min(control.ingress_replicas, api_pool.max), DISPATCHER: min(control.dispatcher_replicas, api_pool.max)}
 
     def deployment(name: str, **more: Any) -> Object:
         # On different pods, so that the API outlives the loss of one.
@@ -184,12 +184,12 @@ def _serve_config(layout: Layout, site: Site, api_pool: Pool) -> Object:
         options = {"num_cpus": 1, "label_selector": {POOL_LABEL: api_pool.name}}
         return {"name": name, **spread, **more, "ray_actor_options": options}
 
-    slots = math.ceil(layout.slots / replicas[DISPATCHER])
+    slots = math.ceil(layout.job_slots / replicas[DISPATCHER])
     api = {
         "name": API,
         "route_prefix": "/",
         "import_path": API_BUILDER,
-        "args": {"families": layout.families, "keys": True, **control.args, **site.api_args},
+        "args": {"families": layout.family_args, "keys": True, **control.raised_limits, **site.api_args},
         "deployments": [deployment(INGRESS), deployment(DISPATCHER, user_config={"slots": slots})],
     }
     models = cluster_applications(layout, cpu_pool=api_pool.name)

@@ -11,7 +11,7 @@ from math import ceil, inf, prod
 from statistics import fmean
 from typing import Self
 
-from aiprod.capacity.timing.speeds import COPY_SPEED
+from aiprod.capacity.timing.speeds import COPY_BYTES_PER_SECOND
 from aiprod.training.engine.checkpoints import MAX_CHECKPOINTS
 from aiprod.training.estimate.host import HostCosts, host_costs
 from aiprod.training.estimate.networks import CAPTION_TOKENS, FLOAT32_BYTES, vae_layers
@@ -257,13 +257,15 @@ class RunNeeds:
         fraction = ceil(batches / workers) / batches  # the slowest worker's fraction of the batches
         busy = fraction * max(step.flops / self.speed, step.layers * LAYER_SECONDS)
         unused = busy * (1 - 1 / fraction / self.workers)  # mean idle time of the workers that have fewer batches
-        waiting = Time(fraction * step.copied / COPY_SPEED + step.trained * HOST_UPDATE_SECONDS * self.recipe.offloaded, busy=-unused)
+        waiting = Time(
+            fraction * step.copied / COPY_BYTES_PER_SECOND + step.trained * HOST_UPDATE_SECONDS * self.recipe.offloaded, busy=-unused
+        )
         waiting += Time(2 * (1 - 1 / workers) * FLOAT32_BYTES * step.trained / INTERCONNECT_SPEED)
         if part in PARTS_ON_CROPS:  # each worker decodes the same spans
             decoded = self._decoded(settings.steps * settings.batch, FITTED_CROPS_PER_SPAN if part == "preview" else CROPS_PER_SPAN)
             return self._decoding(workers * decoded / settings.steps, busy=busy) + waiting
         read = self._latents_read(part)
-        uploading = Time(fraction * 2 * read * self._latent_bytes / COPY_SPEED)  # latents and their noise
+        uploading = Time(fraction * 2 * read * self._latent_bytes / COPY_BYTES_PER_SECOND)  # latents and their noise
         return (
             self._overlapped(busy, ahead=read * self.amount.num_frames * self.host.drawing, threads=MAX_PREFETCHED_BATCHES)
             + uploading

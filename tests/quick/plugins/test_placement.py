@@ -68,7 +68,7 @@ def test_in_a_cluster_a_stage_without_a_gpu_runs_beside_the_decoder_whose_nodes_
     options = stages["stamper"]["ray_actor_options"]
     assert options["label_selector"] == stages["vae_decoder"]["ray_actor_options"]["label_selector"] and "num_gpus" not in options
     (before,), (after,) = plain.pools, with_stage.pools
-    assert after.max_gpus == before.max_gpus and after.cpus > before.cpus and after.gibibytes_a_gpu > before.gibibytes_a_gpu
+    assert after.max_gpus == before.max_gpus and after.cpus > before.cpus and after.ram_gib_per_gpu > before.ram_gib_per_gpu
 
 
 def test_planning_anew_keeps_the_settings_that_a_plugins_stage_had_in_a_shared_process():
@@ -84,7 +84,7 @@ def test_a_config_is_planned_without_the_files_that_only_its_servers_have(tmp_pa
     (tmp_path / "config.yaml").write_text(text.replace(__file__, "/models/acme.pt"))
     served = read_served(tmp_path / "config.yaml")
     assert "sharpener" in stages_of(served.families["miniature"])
-    assert "/models/acme.pt does not exist here" in served.absent["miniature"]
+    assert "/models/acme.pt does not exist here" in served.missing_file_notes["miniature"]
 
 
 def test_a_path_that_pods_lack_is_refused_unless_it_is_the_plugins_own_default():

@@ -20,7 +20,7 @@ CASES = list(product(STEPS, (24, 48, 80), range(1, 17)))
 
 
 def stages_in(costs, layout):
-    (options,) = layout.options.values()
+    (options,) = layout.added_options.values()
     return next(each.stages for each in costs.models[0].variants if each.options == options)
 
 
@@ -30,11 +30,11 @@ def check_placement(costs, layout, count):
     replicas = replicas_of(cluster_applications(layout, scales=False))
     random.shuffle(replicas)
     stages = stages_in(costs, layout)
-    rooms = {each.name: each.budget or 0 for each in layout.deployments}
+    rooms = {each.name: each.vae_budget_bytes or 0 for each in layout.deployments}
     gpus = {pool.name: pool.gpu_kind for pool in layout.pools}
     for (pool, _), names in place_on_nodes(replicas, layout.pools, random).items():
         own = {name: stages[name.partition(".")[2]] for name in names}
-        peak = sum(max(own[name].min_bytes, own[name].weights + rooms[name]) for name in names)
+        peak = sum(max(own[name].min_bytes, own[name].weight_bytes + rooms[name]) for name in names)
         assert gpus[pool].fits(peak - 1, processes=len(names)), names
     replicas = replicas_of(machine_applications(layout, range(count), threads=1))
     random.shuffle(replicas)
@@ -48,16 +48,16 @@ def test_a_layout_uses_95_percent_of_the_gpus_or_names_the_memory(name, stride):
     for steps, size, count in CASES[MODELS.index(name) % stride :: stride]:
         costs = with_fewer_steps(recorded(name), steps)
         choice = plan_layout(costs, parse_gpus(f"{size}GB:{count}"))
-        for layout in (each for each in (choice.layout, choice.other) if not isinstance(each, str)):
-            case = (steps, size, count, layout.form, layout.limit)
+        for layout in (each for each in (choice.layout, choice.alternative) if each is not None):
+            case = (steps, size, count, layout.form, layout.idle_reason)
             gpu = find_gpu(f"{size}GB").name
             stages = stages_in(costs, layout).values()
             minimum, maximum = (sum(pick(way.seconds[gpu] for way in each.ways) for each in stages) for pick in (min, max))
-            seconds = layout.use * count * 3600 / layout.videos_per_hour
-            assert layout.use < 1.001 and 0.999 * minimum < seconds < 1.001 * maximum, case
-            if layout.use < 0.95:
-                needed, there = map(float, re.findall(r"([\d.]+) GB", layout.limit))
-                assert layout.limit.startswith("GPU memory") and needed >= there == find_gpu(gpu).memory_gb, case
+            seconds = layout.gpu_utilization * count * 3600 / layout.videos_per_hour
+            assert layout.gpu_utilization < 1.001 and 0.999 * minimum < seconds < 1.001 * maximum, case
+            if layout.gpu_utilization < 0.95:
+                needed, there = map(float, re.findall(r"([\d.]+) GB", layout.idle_reason))
+                assert layout.idle_reason.startswith("GPU memory") and needed >= there == find_gpu(gpu).memory_gb, case
             if layout.form == "pools":
                 check_placement(costs, layout, count)
 
@@ -73,4 +73,4 @@ def test_pools_on_mixed_gpus_start_in_any_order(name, gpus):
 @pytest.mark.parametrize("count", [1, 2, 3, 5, 8, 16])
 def test_fastwans_pools_make_as_many_videos_as_whole_replicas(count):
     choice = plan_layout(recorded("fastwan2.2-5b"), parse_gpus(f"H100:{count}"), form="pools")
-    assert choice.layout.videos_per_hour >= max(0.98 * choice.other.videos_per_hour, 4000 / 8 * count)
+    assert choice.layout.videos_per_hour >= max(0.98 * choice.alternative.videos_per_hour, 4000 / 8 * count)

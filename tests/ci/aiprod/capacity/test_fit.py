@@ -53,7 +53,7 @@ def test_a_convolution_is_rehearsed_with_the_copies_of_onednn(inputs: int, outpu
         before = meter.begin()
         convolve()
     # Some kernels take several blocks of channels at once, and fill the weights up to that.
-    assert meter.peak - before == pytest.approx(max_taken(prepare("cpu"))[1], rel=0.1)
+    assert meter.peak_bytes - before == pytest.approx(max_taken(prepare("cpu"))[1], rel=0.1)
 
 
 def run(*arguments: str) -> tuple[int, Any]:
@@ -77,8 +77,8 @@ def test_models_of_diffusers_are_rehearsed_by_the_configs_in_their_folder(name: 
     family = make_family(name, weights=str(write(tmp_path / name)))
     plan = plan_request("a red ball", VideoSettings(model=name, size="128x64", num_frames=17, seed=1), family=family).plan
     needs = Rehearsal(family, plan).stages["denoiser"]
-    assert needs.weights == pytest.approx(sum(weight.nbytes for weight in family.load("transformer").parameters()), rel=0.1)
-    assert needs.peak > needs.weights and needs.flops > 0
+    assert needs.weight_bytes == pytest.approx(sum(weight.nbytes for weight in family.load("transformer").parameters()), rel=0.1)
+    assert needs.peak_bytes > needs.weight_bytes and needs.flops > 0
 
 
 def test_a_model_on_another_server_is_refused():

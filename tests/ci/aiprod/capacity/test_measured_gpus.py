@@ -7,7 +7,7 @@ import pytest
 from typer.testing import CliRunner
 
 from aiprod.capacity.gpus import find_gpu
-from aiprod.capacity.memory.fit import OFFLOAD, fit, time_lone_video, with_saving
+from aiprod.capacity.memory.fit import OFFLOAD_BLOCKS, fit, time_lone_video, with_saving
 from aiprod.capacity.pools import Pools
 from aiprod.capacity.rehearsal.operations import Operation
 from aiprod.capacity.rehearsal.runner import StageNeeds
@@ -108,7 +108,7 @@ def test_a_lone_video_waits_for_the_weights_that_do_not_fit_together(memory_gb, 
 
 
 def test_an_offloaded_stage_waits_for_its_weights_in_each_pass(tmp_path):
-    family = with_saving(ltx2(), OFFLOAD)
+    family = with_saving(ltx2(), OFFLOAD_BLOCKS)
     gpu = find_gpu(write_report(tmp_path))
     rehearsal = rehearsed(denoiser=10, upsampler=1, passes=8)
     stage, _ = fit(rehearsal, family, gpu)

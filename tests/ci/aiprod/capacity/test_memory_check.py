@@ -195,7 +195,7 @@ def test_the_other_ranks_of_a_shared_group_hold_its_heavy_stages_together_and_no
 
     placed = [stage("text_encoder", 50, 1), stage("denoiser", 66, 8), stage("vae_decoder", 6, 8)]
     assert [[each.stage for each in group] for group in rank_groups(placed)] == [["denoiser", "vae_decoder"]]
-    assert ram_of(placed, H100).waiting == (50 + 66 + 6) * 1e9
+    assert ram_of(placed, H100).staying_bytes == (50 + 66 + 6) * 1e9
 
 
 def test_a_warning_counts_the_buffers_of_nccl():

@@ -32,7 +32,7 @@ def one_kernel(function: Callable[..., Any], *args: Tensor) -> tuple[Operation, 
     with torch.inference_mode(), Meter() as meter:
         function(*args)
     (operation,) = meter.operations.elements()
-    return operation, meter.peak
+    return operation, meter.peak_bytes
 
 
 def scaled_product(x: Tensor, weight: Tensor) -> Tensor:
@@ -82,7 +82,7 @@ def test_a_fused_function_reads_and_writes_once_and_takes_only_its_result():
     x = empty(ROWS, INPUTS)
     scale = empty(INPUTS)
     operation, peak = one_kernel(Kernel(scaled, module="", trials=()), x, scale.expand_as(x))
-    assert (operation.name, operation.moved, peak) == ("scaled", 2 * x.nbytes + scale.nbytes, x.nbytes)
+    assert (operation.name, operation.moved_bytes, peak) == ("scaled", 2 * x.nbytes + scale.nbytes, x.nbytes)
 
 
 def test_two_rehearsed_steps_stand_for_all_and_a_lora_is_fused_once(monkeypatch: pytest.MonkeyPatch):
@@ -93,4 +93,4 @@ def test_two_rehearsed_steps_stand_for_all_and_a_lora_is_fused_once(monkeypatch:
     monkeypatch.setattr("aiprod.capacity.rehearsal.runner._shortened", lambda call, **_: call)
     whole = Rehearsal(family, plan).needs_of("denoiser")
     assert short.flops == whole.flops
-    assert short.moved == pytest.approx(whole.moved, rel=0.01)
+    assert short.moved_bytes == pytest.approx(whole.moved_bytes, rel=0.01)

@@ -95,5 +95,5 @@ def test_the_estimate_of_a_fine_tuning_is_that_of_a_counted_pass(case, tmp_path)
         with autocast("meta", getattr(torch, precision)):
             velocity = network.predict(noisy, levels=noisy[:, :1], prompts=[prompt], video=video, reference=None)
         velocity.float().square().mean().backward()
-    assert needs.memory == pytest.approx(meter.peak, rel=PROMISED)
+    assert needs.memory == pytest.approx(meter.peak_bytes, rel=PROMISED)
     assert needs.timed_on in ("an H100", "cuda")

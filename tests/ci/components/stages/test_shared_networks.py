@@ -100,15 +100,15 @@ def test_fit_counts_equal_networks_once_and_loras_up_to_their_budgets():
     family = make_family("miniature", lora_gpu_bytes=1000, lora_host_bytes=3000)
     rehearsal = Rehearsal(family, plan_of(family))
     roomy, full = (fit_together(rehearsal, family, GPUKind("card", size)) for size in (80, 0.5))
-    weights = {stage: needs.weights for stage, needs in rehearsal.stages.items()}
-    assert roomy.weights <= sum(weights.values()) - weights["vae_decoder"]
-    assert (roomy.moves, roomy.loras, roomy.host_loras) == (False, pytest.approx(2000, rel=0.1), 3000)
-    assert (full.moves, full.main_memory) == (True, full.weights + 3000 + 2 * HOST_BYTES)
+    weights = {stage: needs.weight_bytes for stage, needs in rehearsal.stages.items()}
+    assert roomy.weight_bytes <= sum(weights.values()) - weights["vae_decoder"]
+    assert (roomy.swaps_weights, roomy.gpu_lora_bytes, roomy.host_lora_bytes) == (False, pytest.approx(2000, rel=0.1), 3000)
+    assert (full.swaps_weights, full.ram_bytes) == (True, full.weight_bytes + 3000 + 2 * HOST_BYTES)
 
 
 def test_fit_needs_no_video_decoder():
-    rehearsal = SimpleNamespace(stages={"denoiser": StageNeeds(weights=10**9, peak=10**11)}, passes_of=lambda _: 1)
-    assert fit_together(rehearsal, make_family("miniature"), GPUKind("card", 24)).moves
+    rehearsal = SimpleNamespace(stages={"denoiser": StageNeeds(weight_bytes=10**9, peak_bytes=10**11)}, passes_of=lambda _: 1)
+    assert fit_together(rehearsal, make_family("miniature"), GPUKind("card", 24)).swaps_weights
 
 
 def test_the_distilled_lora_is_kept_outside_the_budget():

@@ -53,17 +53,22 @@ def measured(traffic: Traffic, pools: Pools, *, exponent: float) -> dict[str, An
     whole = setting(of=traffic, pools=pools, at=world)
     model, columns = whole.model([1] * len(whole.deployments)), traffic.columns()
     outcome = simulate(model, columns)
-    alone = np.array([sum(visit.seconds for visit in visits) for visits in model.jobs])[columns.kind]
-    latency = outcome.done - columns.at
+    alone = np.array([sum(visit.mean_seconds for visit in visits) for visits in model.visits_by_class])[columns.class_index]
+    latency = outcome.done_at - columns.arrived_at
     met = ~np.isclose(latency, alone + 0.2 + 5 * 0.05)
-    stretch = np.where(met, (outcome.busy.sum() - alone[~met].sum()) / max(alone[met].sum(), 1e-9), 1.0)
-    return {"rows": [_row(whole, model, int(kind), *of) for kind, *of in zip(columns.kind, columns.at, latency, stretch, strict=True)]}
+    stretch = np.where(met, (outcome.busy_seconds.sum() - alone[~met].sum()) / max(alone[met].sum(), 1e-9), 1.0)
+    return {
+        "rows": [
+            _row(whole, model, int(kind), *of) for kind, *of in zip(columns.class_index, columns.arrived_at, latency, stretch, strict=True)
+        ]
+    }
 
 
 def _row(whole: Scenario, model: Model, kind: int, at: float, latency: float, stretch: float) -> dict[str, Any]:
-    steps = zip(whole.graphs[kind].tasks, model.jobs[kind], strict=True)
+    steps = zip(whole.graphs[kind].tasks, model.visits_by_class[kind], strict=True)
     lines = [
-        {"step": task.step, "stage": task.stage, "queued_seconds": 0.05, "run_seconds": visit.seconds * stretch} for task, visit in steps
+        {"step": task.step, "stage": task.stage, "queued_seconds": 0.05, "run_seconds": visit.mean_seconds * stretch}
+        for task, visit in steps
     ]
     return {"class": whole.traffic.classes[kind].name, "at": float(at), "latency": float(latency), "status": "completed", "stages": lines}
 
@@ -72,7 +77,7 @@ def _row(whole: Scenario, model: Model, kind: int, at: float, latency: float, st
 def test_times_hops_overhead_and_contention_are_recovered(exponent: float) -> None:
     traffic = trace()
     found = calibrate_from_result(measured(traffic, cpu_pools(), exponent=exponent), traffic, SERVED, cpu_pools(), stages_of=fetch_nothing)
-    assert found.used == len(TIMES) * 2 and found.skipped == 0
+    assert found.used_videos == len(TIMES) * 2 and found.skipped_videos == 0
     denoiser = found.times.of("miniature", "denoiser")
     assert len(denoiser.points) == 2
     assert all(seconds == pytest.approx(0.1 + 0.002 * units, rel=0.001) for units, seconds in denoiser.points)
@@ -115,7 +120,7 @@ def test_receipts_missing_in_the_rows_are_fetched() -> None:
         asked.append(video)
         return lines[video]
 
-    assert calibrate_from_result(result, traffic, SERVED, gpu_pools(), stages_of=stages_of).used == 100
+    assert calibrate_from_result(result, traffic, SERVED, gpu_pools(), stages_of=stages_of).used_videos == 100
     assert asked == list(lines)
 
 
@@ -162,14 +167,14 @@ def job(**fields: Any) -> dict[str, Any]:
 def test_stage_times_come_from_a_servers_videos() -> None:
     jobs = [job(), {**job(), "status": "failed"}, job(pipeline="ti2vid_two_stages") | {"pipeline": "ti2vid_two_stages"}]
     found = calibrate_from_jobs(jobs, SERVED, source="a test")
-    assert (found.used, found.skipped) == (2, 1)
+    assert (found.used_videos, found.skipped_videos) == (2, 1)
     assert found.times.of("miniature", "denoiser").seconds(5000.0) == pytest.approx(5.0)
     assert found.times.hop.seconds == 0.02
 
 
 def test_videos_with_hidden_settings_are_skipped() -> None:
     hidden = job(pipeline="ti2vid_two_stages", num_inference_steps=7) | {"pipeline": "ti2vid_two_stages"}
-    assert calibrate_from_jobs([job(), hidden], SERVED, source="a test").used == 1
+    assert calibrate_from_jobs([job(), hidden], SERVED, source="a test").used_videos == 1
     with pytest.raises(InvalidRequestError, match=r"none of its 1 .*receipts"):
         calibrate_from_jobs([hidden], SERVED, source="a test")
 

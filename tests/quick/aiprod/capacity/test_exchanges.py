@@ -25,7 +25,7 @@ def seconds(parallel, *, heads, ranks, passes, blocks=0):
     ("parallel", "sizes"), [("sequence", (2, 3, 4, 6)), ("guidance", (2,)), ("both", (2, 4, 6, 8)), ("auto", (2, 3, 4, 6, 8))]
 )
 def test_twelve_heads_allow_these_groups(parallel, sizes):
-    assert Parallelism(ParallelConfig(parallel, 12)).sizes == sizes
+    assert Parallelism(ParallelConfig(parallel, 12)).rank_counts == sizes
 
 
 @pytest.mark.parametrize(

@@ -39,12 +39,12 @@ def few_arrivals(monkeypatch):
 
 
 def ends(model, at, **more):
-    return simulate(model, arrivals(at, **more)).done.tolist()
+    return simulate(model, arrivals(at, **more)).done_at.tolist()
 
 
 def group(min_ranks=1):
-    line = StageQueue("group", 1, accepts=20, seats=(ReplicaGPUs(tuple(range(8))),), min_ranks=min_ranks)
-    return Model((line,), ((StageVisit(0, 80, steps=10, on_ranks={1: 1, **EVEN}),),), (0,))
+    line = StageQueue("group", 1, max_ongoing_calls=20, replica_gpus=(ReplicaGPUs(tuple(range(8))),), min_ranks=min_ranks)
+    return Model((line,), ((StageVisit(0, 80, steps=10, time_fraction_by_ranks={1: 1, **EVEN}),),), (0,))
 
 
 def stages_of(applications):
@@ -53,7 +53,7 @@ def stages_of(applications):
 
 @pytest.mark.parametrize(("card", "expected"), [(0, [14, 10]), (1, [10, 6])])
 def test_stages_on_one_gpu_get_equal_slices_of_it(card, expected):
-    lines = (StageQueue("long", 1, seats=(ReplicaGPUs((0,)),)), StageQueue("short", 1, seats=(ReplicaGPUs((card,)),)))
+    lines = (StageQueue("long", 1, replica_gpus=(ReplicaGPUs((0,)),)), StageQueue("short", 1, replica_gpus=(ReplicaGPUs((card,)),)))
     model = Model(lines, ((StageVisit(0, 10),), (StageVisit(1, 4),)), (0, 0))
     assert ends(model, [0, 2], kind=[0, 1]) == pytest.approx(expected)
 
@@ -80,8 +80,10 @@ def test_a_cancelled_video_leaves_its_ranks_to_the_other():
 
 def test_a_neighbour_on_one_gpu_slows_the_whole_step():
     alone = group()
-    beside = StageQueue("decoder", 1, seats=(ReplicaGPUs((3,)),))
-    model = replace(alone, queues=(*alone.queues, beside), jobs=(*alone.jobs, (StageVisit(1, 2),)), family=(0, 0))
+    beside = StageQueue("decoder", 1, replica_gpus=(ReplicaGPUs((3,)),))
+    model = replace(
+        alone, queues=(*alone.queues, beside), visits_by_class=(*alone.visits_by_class, (StageVisit(1, 2),)), family_by_class=(0, 0)
+    )
     assert ends(model, [0, 1], kind=[0, 1]) == pytest.approx([12, 5])
 
 
@@ -102,8 +104,8 @@ def test_one_gpu_has_the_waits_of_queueing_theory(monkeypatch):
     costs = with_requests(costs_by_hand(denoiser=(10, 10)))
     light, medium, _ = with_latencies(plan_layout(costs, parse_gpus("H100")), costs).latencies
     # Erlang's M/D/1 at the load r: a wait of at most t < 10 s has the chance (1 - r) exp(r t / 10).
-    assert (light.videos_per_hour, light.seconds[0.5]) == pytest.approx((108, 10))
-    assert medium.seconds[0.5] == pytest.approx(13.72, rel=0.08)
+    assert (light.videos_per_hour, light.seconds_by_quantile[0.5]) == pytest.approx((108, 10))
+    assert medium.seconds_by_quantile[0.5] == pytest.approx(13.72, rel=0.08)
 
 
 def test_in_pools_a_tight_goal_gives_a_video_all_gpus_and_keeps_the_throughput():
@@ -120,7 +122,7 @@ def test_in_pools_a_tight_goal_gives_a_video_all_gpus_and_keeps_the_throughput()
 
 def test_a_loose_goal_needs_no_ranks():
     choice = plan_for_goal(WAN, EIGHT, parse_slo("p95=1h"), node_gpus=8)
-    assert not choice.layout.has_groups and choice.goal.up_to == pytest.approx(0.95 * choice.layout.videos_per_hour)
+    assert not choice.layout.has_rank_groups and choice.goal.max_videos_per_hour == pytest.approx(0.95 * choice.layout.videos_per_hour)
 
 
 def test_a_goal_that_nothing_keeps_is_named_with_the_best_latency():
@@ -133,7 +135,7 @@ def test_a_goal_that_nothing_keeps_is_named_with_the_best_latency():
 def test_a_traffic_gets_the_smallest_groups_that_keep_the_goal(limit, per_second, ranks, holds):
     asked = traffic(arrival={"kind": "bursts", "every": 1 / per_second, "size": 1}, seconds=1001, request={})
     choice = plan_for_goal(WAN, EIGHT, parse_slo(f"p95={limit}s"), traffic=asked, node_gpus=8)
-    assert (max(each.ranks for each in choice.layout.deployments), not choice.goal.violations) == (ranks, holds)
+    assert (max(each.ranks_per_replica for each in choice.layout.deployments), not choice.goal.violations) == (ranks, holds)
 
 
 @pytest.mark.parametrize(("gpus", "slo"), [("A10G 48GB:8", "p95=60s"), ("H100:8", "errors=1%")])
@@ -184,11 +186,11 @@ def test_groups_take_each_gpu_once_and_no_gpu_gets_more_than_it_holds(costs, mac
     stages = costs.models[0].variants[0].stages
     for layout in plan_groups(costs, parse_gpus(f"H100:{count}"), machine=machine, node_gpus=8):
         assert sum(pool.max_gpus for pool in layout.pools) <= count
-        assert all(len(set(each.gpu_indices)) == each.count * each.ranks > 0 for each in layout.deployments)
+        assert all(len(set(each.gpu_indices)) == each.replica_count * each.ranks_per_replica > 0 for each in layout.deployments)
         for gpu in range(count):
             here = [each for each in layout.deployments if gpu in each.gpu_indices]
-            assert sum(stages[each.stage_ids[0].stage].weights for each in here) < 85e9
-            assert sum(each.gpus for each in here) <= 1
+            assert sum(stages[each.stage_ids[0].stage].weight_bytes for each in here) < 85e9
+            assert sum(each.num_gpus for each in here) <= 1
         assert layout.videos_per_hour <= 1.001 * count * 3600 / sum(each.ways[0].seconds["H100"] for each in stages.values())
 
 
@@ -199,8 +201,8 @@ def shared_groups(costs, **more):
 def test_stages_that_would_divide_the_gpus_share_one_group_under_a_goal():
     costs = with_requests(costs_by_hand(text_encoder=(10, 0.1), denoiser=(25, 40), refiner=(25, 40), vae_decoder=(5, 1)), on_ranks=EVEN)
     choice = plan_for_goal(costs, EIGHT, parse_slo("p50=12s"), node_gpus=8)
-    assert (choice.layout.form, choice.goal.violations, choice.layout.unused) == ("shared", (), {})
-    assert choice.latencies[0].seconds[0.5] == pytest.approx(0.1 + 5 + 5 + 1, rel=0.01)
+    assert (choice.layout.form, choice.goal.violations, choice.layout.unused_gpus) == ("shared", (), {})
+    assert choice.latencies[0].seconds_by_quantile[0.5] == pytest.approx(0.1 + 5 + 5 + 1, rel=0.01)
     assert choice.layout.videos_per_hour == pytest.approx(3600 / 11.1)
     assert plan_for_goal(costs, EIGHT, parse_slo("p50=12s"), node_gpus=8, only_pools=True).layout.form == "pools"
     for (application,) in (machine_applications(choice.layout, range(8), threads=1), cluster_applications(choice.layout)):
@@ -215,9 +217,11 @@ def test_the_first_rank_makes_room_for_the_encoder_and_the_others_hold_all_their
     )
     largest, *_ = shared_groups(fitting)
     moving = EIGHT[0].gpu_kind.copy_seconds(110e9)
-    assert largest.moves and latency.simulate_rate(fitting, largest, 0.001).seconds[0.5] == pytest.approx(11.1 + moving, rel=0.01)
-    assert [each.deployments[0].ranks for each in shared_groups(too_large)] == [4, 2]  # eight have no room for NCCL's buffers
-    assert not shared_groups(fitting, machine=Machine(ram=100e9))
+    assert largest.swaps_weights and latency.simulate_rate(fitting, largest, 0.001).seconds_by_quantile[0.5] == pytest.approx(
+        11.1 + moving, rel=0.01
+    )
+    assert [each.deployments[0].ranks_per_replica for each in shared_groups(too_large)] == [4, 2]  # eight have no room for NCCL's buffers
+    assert not shared_groups(fitting, machine=Machine(weights_ram_bytes=100e9))
 
 
 # MiniMax H3 has 56 heads, and no GPU of 80 GB holds both its text encoder and its denoiser.
@@ -234,14 +238,14 @@ def with_variant(costs, options, **changes):
 
 
 def lone_seconds(costs, layout):
-    return latency.simulate_rate(costs, layout, 0.001).seconds[0.5]
+    return latency.simulate_rate(costs, layout, 0.001).seconds_by_quantile[0.5]
 
 
 @pytest.mark.parametrize("place", [{"node_gpus": 8}, {"machine": Machine()}])
 def test_the_encoder_gets_the_eighth_gpu_where_moving_weights_would_take_longer(place):
     choice = plan_for_goal(H3, EIGHT, parse_slo("p50=10s"), **place)
     layout = choice.layout
-    assert [(each.ranks, len(each.gpu_indices)) for each in layout.deployments] == [(1, 1), (7, 7)] and not layout.moves
+    assert [(each.ranks_per_replica, len(each.gpu_indices)) for each in layout.deployments] == [(1, 1), (7, 7)] and not layout.swaps_weights
     assert lone_seconds(H3, layout) == pytest.approx(0.1 + 287 / 7)  # eight ranks take 36 s, and 11.8 s to move weights
     assert mentions(" ".join(lines_of(choice)), "one group ... 7 ranks each ... also for vae_decoder")
     for pooled, shared in (machine_applications(layout, range(8), threads=1), cluster_applications(layout)):
@@ -252,17 +256,17 @@ def test_the_encoder_gets_the_eighth_gpu_where_moving_weights_would_take_longer(
 
 def test_pools_take_seven_ranks_of_one_machine():
     layout = plan_for_goal(H3, EIGHT, parse_slo("p50=10s"), node_gpus=8, only_pools=True).layout
-    assert (layout.unused, layout.has_shared_group, max(each.ranks for each in layout.deployments)) == ({}, False, 7)
+    assert (layout.unused_gpus, layout.has_shared_group, max(each.ranks_per_replica for each in layout.deployments)) == ({}, False, 7)
 
 
 @pytest.mark.parametrize("count", [2, 4, 6, 9, 12, 16, 24])
 def test_groups_find_their_machines_wherever_the_single_gpus_land(count):
     for layout in plan_groups(H3, parse_gpus(f"H100:{count}"), node_gpus=8):
-        (group,) = [each for each in layout.deployments if each.ranks > 1]
+        (group,) = [each for each in layout.deployments if each.ranks_per_replica > 1]
         singles = sum(pool.max_gpus for pool in layout.pools if pool.gpus == 1)
         machines = [min(8, count - first) for first in range(0, count, 8)]
-        assert sum(size // group.ranks for size in machines) >= group.count
-        if group.ranks == 7 and group.count > 1:
+        assert sum(size // group.ranks_per_replica for size in machines) >= group.replica_count
+        if group.ranks_per_replica == 7 and group.replica_count > 1:
             assert singles <= 1
 
 
@@ -272,7 +276,7 @@ def test_a_goal_takes_offloading_where_that_lets_one_video_have_all_gpus():
     costs = with_variant(halves, {"offload": "group"}, denoiser={"networks": {"block": 6e9}, "offloaded": 66e9, "streamed": 900e9})
     largest, *_ = (each for each in plan_groups(costs, parse_gpus("4090:8"), node_gpus=8) if each.form == "shared")
     # Computing takes 60 s on these ranks, and each of them fetches 900 GB at 10 GB/s.
-    assert largest.options == {"it": {"offload": "group"}}
+    assert largest.added_options == {"it": {"offload": "group"}}
     assert lone_seconds(costs, largest) == pytest.approx(90 + 989 / 165.2, rel=0.01)
 
 
@@ -288,7 +292,7 @@ def test_a_pool_has_room_for_the_buffers_of_all_its_subgroups(gigabytes, ranks):
     # An H100 holds 80.5 GB within the margins. NCCL takes 0.4 GB for each other rank: 4.4 GB with the subgroups of eight, 1.6 of four.
     costs = with_requests(costs_by_hand(denoiser=(gigabytes, 80)), on_ranks=EVEN)
     largest, *_ = (each for each in plan_groups(costs, EIGHT, node_gpus=8) if each.form == "pools")
-    assert largest.deployments[0].ranks == ranks
+    assert largest.deployments[0].ranks_per_replica == ranks
 
 
 def test_groups_are_tried_without_the_split_that_suits_the_throughput():
@@ -297,6 +301,6 @@ def test_groups_are_tried_without_the_split_that_suits_the_throughput():
     split = halves.models[0].variants[0].model_copy(update={"options": {"split": True}})
     costs = whole.model_copy(update={"models": (whole.models[0].model_copy(update={"variants": (*whole.models[0].variants, split)}),)})
     six = parse_gpus("H100:6")
-    assert plan_layout(costs, six, form="pools").layout.options == {"it": {"split": True}}
+    assert plan_layout(costs, six, form="pools").layout.added_options == {"it": {"split": True}}
     layout = plan_for_goal(costs, six, parse_slo("p50=10s"), node_gpus=8, only_pools=True).layout
-    assert layout.options == {"it": {}} and lone_seconds(costs, layout) == pytest.approx(10 + 80 / 4)
+    assert layout.added_options == {"it": {}} and lone_seconds(costs, layout) == pytest.approx(10 + 80 / 4)

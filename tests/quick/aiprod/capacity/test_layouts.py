@@ -23,7 +23,7 @@ def planned(costs, gpus, **options):
 
 
 def counts(layout):
-    return {each.stage_ids[0].stage: each.count for each in layout.deployments}
+    return {each.stage_ids[0].stage: each.replica_count for each in layout.deployments}
 
 
 def test_a_choice_has_videos_price_bottleneck_and_the_loser():
@@ -50,19 +50,19 @@ def test_stages_that_exclude_each_other_divide_the_gpus_by_their_seconds(first, 
 
 def test_pools_win_where_a_shared_process_would_wait_for_its_weights():
     choice = plan_layout(costs_by_hand(denoiser=(45, 2), refiner=(45, 2)), parse_gpus("H100:2"))
-    assert (choice.layout.form, choice.layout.limit) == ("pools", None)
-    assert choice.other.moves and "GPU memory" in choice.other.limit
+    assert (choice.layout.form, choice.layout.idle_reason) == ("pools", None)
+    assert choice.alternative.swaps_weights and "GPU memory" in choice.alternative.idle_reason
 
 
 def test_a_small_gpu_takes_the_light_stage_that_has_no_room_on_the_large_ones():
     layout = planned(costs_by_hand(text_encoder=(15, 0.1), denoiser=(70, 40)), "H100:4,L4:1")
-    assert [each.replicas for each in layout.deployments] == [{"l4": 1}, {"h100": 4}]
+    assert [each.replicas_by_pool for each in layout.deployments] == [{"l4": 1}, {"h100": 4}]
 
 
 @pytest.mark.parametrize(("gpus", "unused"), [("H100:4,A100:4", {}), ("H100:8,L4:1", {"l4": 1})])
 def test_slower_gpus_sample_only_where_they_add_much(gpus, unused):
     layout = planned(costs_by_hand(denoiser=(10, 40)), gpus, form="pools")
-    assert (counts(layout), layout.unused) == ({"denoiser": 8}, unused)
+    assert (counts(layout), layout.unused_gpus) == ({"denoiser": 8}, unused)
 
 
 def test_too_few_cores_are_the_bottleneck():
@@ -82,7 +82,7 @@ def test_a_gpu_of_unknown_speed_gets_a_layout_and_no_figures():
     [
         ("8GB", {}, "it.text_encoder ... 11.0 GB ... 8 GB"),
         ("L4", {"form": "pools"}, "29.0 GB ... 1 × 23.6 GB"),
-        ("L4", {"machine": Machine(ram=16e9)}, "29.0 GB ... 16.0 GB of RAM"),
+        ("L4", {"machine": Machine(weights_ram_bytes=16e9)}, "29.0 GB ... 16.0 GB of RAM"),
     ],
 )
 def test_a_refusal_names_the_memory(gpus, options, said):
@@ -102,13 +102,13 @@ def test_a_refusal_names_the_memory(gpus, options, said):
     ],
 )
 def test_weights_move_before_they_are_narrowed_or_offloaded(gpus, main_memory, options):
-    layout = planned(recorded("ltx2.3"), gpus, machine=Machine(ram=main_memory * 1e9))
-    assert layout.options == {"ltx2": options}
+    layout = planned(recorded("ltx2.3"), gpus, machine=Machine(weights_ram_bytes=main_memory * 1e9))
+    assert layout.added_options == {"ltx2": options}
 
 
 def test_gpus_stay_idle_whose_offloaded_weights_have_no_main_memory():
-    layout = planned(recorded("ltx2.3"), "16GB:8", form="shared", machine=Machine(ram=300e9))
-    assert layout.deployments[0].count == 2 and "RAM" in layout.limit
+    layout = planned(recorded("ltx2.3"), "16GB:8", form="shared", machine=Machine(weights_ram_bytes=300e9))
+    assert layout.deployments[0].replica_count == 2 and "RAM" in layout.idle_reason
 
 
 def test_three_wans_share_their_equal_stages_and_exchange_their_gpus():
@@ -124,7 +124,7 @@ def test_three_wans_share_their_equal_stages_and_exchange_their_gpus():
 def test_light_stages_that_exclude_each_other_get_no_gpu_of_their_own():
     costs = costs_by_hand(text_encoder=(11, 0.03), denoiser=(32, 10), refiner=(32, 10), vae_decoder=(4, 0.5))
     layout = planned(costs, "L40S:12", form="pools")
-    assert counts(layout)["denoiser"] == counts(layout)["refiner"] == 6 and layout.use > 0.97
+    assert counts(layout)["denoiser"] == counts(layout)["refiner"] == 6 and layout.gpu_utilization > 0.97
 
 
 def test_idle_loras_take_room_from_neighbours_only():

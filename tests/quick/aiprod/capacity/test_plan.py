@@ -17,7 +17,7 @@ from aiprod.capacity.simulation.simulator import simulate
 from aiprod.capacity.slo import parse_slo
 from aiprod.capacity.timing.computed_times import with_estimated_times
 from aiprod.capacity.timing.times import Overhead, StageTime
-from aiprod.capacity.traffic import Columns, Traffic
+from aiprod.capacity.traffic import ArrivalColumns, Traffic
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.ltx2.family import ltx2_without_weights
 from aiprod_components.errors import InvalidRequestError
@@ -27,7 +27,7 @@ from tests.support.aiprod.capacity.settings import DRAFT, SECONDS, STAGES, cpu_p
 from tests.support.wording import mentions
 
 MONOLITH = {"accelerator": "H200", "price_per_hour": 6.0, "memory_gb": 141}
-ONE_CALL = {("miniature", stage): ReplicaLimits(accepts=1) for stage in STAGES}
+ONE_CALL = {("miniature", stage): ReplicaLimits(max_ongoing_calls=1) for stage in STAGES}
 NOBODY = ServedConfig(ServeConfig({"applications": []}), {}, {}, 2)
 
 
@@ -60,7 +60,7 @@ def test_a_tighter_slo_needs_more_replicas() -> None:
 def test_no_stage_is_overloaded_however_loose_the_slo() -> None:
     plan = planned("p95=1h")
     assert [stage["utilisation"] < 1 for stage in report_of(plan, NOBODY)["stages"]] == [True] * len(STAGES)
-    assert plan.by_stage["denoiser"] >= len(plan.verdict.outcome.columns) / 120 * SECONDS["denoiser"]
+    assert plan.replicas_by_stage["denoiser"] >= len(plan.verdict.outcome.columns) / 120 * SECONDS["denoiser"]
 
 
 def test_an_slo_that_one_video_alone_breaks_is_refused_with_advice() -> None:
@@ -75,34 +75,36 @@ def test_a_pool_of_twice_the_speed_needs_half_the_replicas() -> None:
     for pool in fast["pools"]:
         pool["speed"] = 2.0
     slow, quick = planned("p95=1h"), planned("p95=1h", pools=Pools.model_validate(fast))
-    assert slow.by_stage["denoiser"] == pytest.approx(2 * quick.by_stage["denoiser"], abs=1)
+    assert slow.replicas_by_stage["denoiser"] == pytest.approx(2 * quick.replicas_by_stage["denoiser"], abs=1)
 
 
 def test_the_stage_closest_to_its_capacity_breaks_first() -> None:
     steady = traffic(seconds=600, arrival={"kind": "at", "seconds": [second / 0.74 for second in range(444)]})
     plan = make_plan(replace(setting(of=steady), limits=ONE_CALL), parse_slo("p95=8s"))
     # 2.96 seconds of denoising a second take three replicas, which are almost fully busy; the other stages have a quarter to spare.
-    assert (plan.by_stage["denoiser"], plan.by_stage["refiner"], plan.by_stage["vae_decoder"]) == (3, 2, 1)
-    assert plan.breaks.bottleneck == "miniature.denoiser" and plan.breaks.factor == pytest.approx(1 / 0.987, rel=0.015)
-    assert plan.breaks.violations
+    assert (plan.replicas_by_stage["denoiser"], plan.replicas_by_stage["refiner"], plan.replicas_by_stage["vae_decoder"]) == (3, 2, 1)
+    assert plan.breaking_point.bottleneck == "miniature.denoiser" and plan.breaking_point.traffic_factor == pytest.approx(
+        1 / 0.987, rel=0.015
+    )
+    assert plan.breaking_point.violations
 
 
 def test_a_stage_whose_batches_pay_needs_fewer_replicas_unless_the_config_forbids_them() -> None:
     stages = {**times().stages["miniature"], "denoiser": StageTime(seconds_per_call=4.0, seconds_per_batch=0.45)}  # 0.5 s a step
     batched = setting(at=times(stages={"miniature": stages}))
-    single = replace(batched, limits={("miniature", "denoiser"): ReplicaLimits(batch=1)})
+    single = replace(batched, limits={("miniature", "denoiser"): ReplicaLimits(max_batch_size=1)})
     slo = parse_slo("p95=30s")
-    assert make_plan(batched, slo).by_stage["denoiser"] <= 2 and make_plan(single, slo).by_stage["denoiser"] >= 4
+    assert make_plan(batched, slo).replicas_by_stage["denoiser"] <= 2 and make_plan(single, slo).replicas_by_stage["denoiser"] >= 4
 
 
 def test_an_slo_that_never_breaks_reports_the_highest_factor_tried() -> None:
     plan = planned("p95=1h", of=traffic(arrival={"kind": "at", "seconds": [0.0]}))
-    assert plan.breaks.factor is None and plan.breaks.tried == 16.0 and set(plan.replicas) == {1}
+    assert plan.breaking_point.traffic_factor is None and plan.breaking_point.max_tried_factor == 16.0 and set(plan.replicas) == {1}
 
 
 def test_costs_count_whole_gpus_for_the_length_of_the_traffic() -> None:
     plan = planned("p95=12s")
-    counts = plan.by_stage
+    counts = plan.replicas_by_stage
     gpus = {"small": 1, "denoise": counts["denoiser"], "refine": counts["refiner"], "decode": -(-counts["vae_decoder"] // 2)}
     report = report_of(plan, NOBODY)
     assert {pool["name"]: pool["count"] for pool in report["pools"]} == gpus
@@ -136,7 +138,7 @@ def test_plans_for_shared_cores_include_their_contention() -> None:
 
 def test_an_slo_that_shared_cores_cannot_meet_gives_the_best_possible_plan() -> None:
     plan = planned("p95=10s", of=traffic(per_second=0.13, seconds=600), pools=cpu_pools())
-    assert not plan.verdict.holds and plan.breaks.factor == 1.0
+    assert not plan.verdict.holds and plan.breaking_point.traffic_factor == 1.0
     assert all(count <= 2 for count in plan.replicas)
 
 
@@ -144,20 +146,20 @@ def test_long_traffic_is_searched_at_its_densest_part_and_checked_whole(monkeypa
     monkeypatch.setattr("aiprod.capacity.plan.SEARCH_ARRIVALS", 60)
     busy = traffic(seconds=300)
     part = densest_part(busy.columns())
-    assert len(part) == 60 and part.at[0] == 0 and 60 / part.at[-1] > len(busy.columns()) / 300
+    assert len(part) == 60 and part.arrived_at[0] == 0 and 60 / part.arrived_at[-1] > len(busy.columns()) / 300
     plan = planned("p95=9s", of=busy)
     assert plan.verdict.holds and len(plan.verdict.outcome.columns) == len(busy.columns())
 
 
-def two_kinds(cheap: list[float], long: list[float]) -> Columns:
+def two_kinds(cheap: list[float], long: list[float]) -> ArrivalColumns:
     """Jobs of the first line, and of the second."""
     at = np.array([*cheap, *long])
     kind = np.array([0] * len(cheap) + [1] * len(long))
     order = np.argsort(at, kind="stable")
-    return Columns(at[order], kind[order], np.full(len(at), np.inf))
+    return ArrivalColumns(at[order], kind[order], np.full(len(at), np.inf))
 
 
-def searching(slo: str, columns: Columns, *, seconds: float) -> Search:
+def searching(slo: str, columns: ArrivalColumns, *, seconds: float) -> Search:
     model = Model((StageQueue("cheap"), StageQueue("long")), ((StageVisit(0, 0.01),), (StageVisit(1, 60.0),)), (0, 0))
     return Search(model, parse_slo(slo), columns, seconds, max_replicas=[UNLIMITED_REPLICAS] * 2)
 
@@ -188,12 +190,12 @@ def test_a_cancelled_job_counts_as_work_until_its_cancellation() -> None:
     model = tandem([4.0, 2.0, 1.0], [UNLIMITED_REPLICAS] * 3, hop=0.25, overhead=overhead)
     columns = arrivals([0.0, 10.0, 20.0, 30.0], cancelled_at={1: 10.5, 2: 22.25, 3: 36.5})
     assert work_of(model, columns) == pytest.approx([4 + 0 + 1 + 4, 2 + 0 + 0 + 1, 1])
-    assert work_of(model, columns) == pytest.approx(simulate(model, columns).busy.tolist())
+    assert work_of(model, columns) == pytest.approx(simulate(model, columns).busy_seconds.tolist())
 
 
 def test_jobs_that_are_cancelled_early_need_few_replicas() -> None:
     at = np.arange(0.0, 3000.0, 5.0)
-    columns = Columns(at, np.zeros(len(at), dtype=np.int64), np.where(np.arange(len(at)) % 10, at + 0.6, np.inf))
+    columns = ArrivalColumns(at, np.zeros(len(at), dtype=np.int64), np.where(np.arange(len(at)) % 10, at + 0.6, np.inf))
     # A tenth works 60 s, the others 0.6 s: 1.3 seconds of work a second.
     search = Search(
         Model((StageQueue("long"),), ((StageVisit(0, 60.0),),), (0,)),

@@ -43,21 +43,21 @@ def test_arrivals_are_sorted_and_numbered_by_time() -> None:
 
 
 def test_poisson_arrivals_have_the_right_rate_and_are_independent() -> None:
-    at = traffic(seconds=20_000).columns().at
+    at = traffic(seconds=20_000).columns().arrived_at
     gaps = np.diff(at)
     assert len(at) / 20_000 == pytest.approx(2.0, rel=0.02)
     assert gaps.std() == pytest.approx(gaps.mean(), rel=0.03)
 
 
 def test_bursts_repeat() -> None:
-    at = traffic(BURSTS).columns().at
+    at = traffic(BURSTS).columns().arrived_at
     assert len(at) == 20
     assert all(begin <= each <= begin + 2 for begin, five in zip((0, 30, 60, 90), at.reshape(4, 5), strict=True) for each in five)
 
 
 def test_recorded_arrivals_keep_their_times() -> None:
     recorded = {**STEADY, "arrival": {"kind": "at", "seconds": [1.7, 0.4, 120.0]}}
-    assert traffic(recorded).columns().at.tolist() == [0.4, 1.7]
+    assert traffic(recorded).columns().arrived_at.tolist() == [0.4, 1.7]
 
 
 def test_the_given_share_is_cancelled() -> None:
@@ -74,18 +74,18 @@ def test_adding_a_class_does_not_change_the_others() -> None:
 
 
 def test_denser_random_traffic_is_the_same_pattern_faster() -> None:
-    plain, denser = traffic(STEADY, seconds=200).columns().at, traffic(STEADY, seconds=100).scaled(2).columns().at
+    plain, denser = traffic(STEADY, seconds=200).columns().arrived_at, traffic(STEADY, seconds=100).scaled(2).columns().arrived_at
     assert len(plain) > 300 and denser == pytest.approx(plain / 2)
 
 
 def test_denser_bursts_come_more_often_and_keep_their_size() -> None:
     at_once = {**BURSTS, "arrival": {"kind": "bursts", "every": 60, "size": 2}}
-    assert traffic(at_once).scaled(2).columns().at.tolist() == [0, 0, 30, 30, 60, 60, 90, 90]
+    assert traffic(at_once).scaled(2).columns().arrived_at.tolist() == [0, 0, 30, 30, 60, 60, 90, 90]
 
 
 def test_denser_recorded_traffic_comes_earlier() -> None:
     recorded = {**STEADY, "arrival": {"kind": "at", "seconds": [10.0, 20.0, 150.0, 250.0]}}
-    assert traffic(recorded).scaled(2).columns().at.tolist() == [5.0, 10.0, 75.0]
+    assert traffic(recorded).scaled(2).columns().arrived_at.tolist() == [5.0, 10.0, 75.0]
 
 
 def test_every_request_has_its_own_prompt_and_seed() -> None:
@@ -125,7 +125,7 @@ def test_more_arrivals_than_fit_are_refused() -> None:
 
 def test_an_slo_is_parsed() -> None:
     slo = parse_slo("p95=60s, p50=1.5min,p99.9=500ms,errors=1%")
-    assert slo.latency == {0.95: 60.0, 0.5: 90.0, 0.999: 0.5} and slo.errors == 0.01
+    assert slo.max_seconds == {0.95: 60.0, 0.5: 90.0, 0.999: 0.5} and slo.max_error_fraction == 0.01
     assert str(parse_slo("p95=60,errors=0.02")) == "p95=60s,errors=0.02"
 
 
@@ -133,7 +133,7 @@ def test_exceeded_limits_are_described() -> None:
     slo = parse_slo("p95=60s,p50=30s,errors=1%")
     assert slo.violations({0.95: 60.0, 0.5: 30.0}, errors=0.01) == []
     assert slo.violations({0.95: 61.0, 0.5: 3.0}, errors=0.02) == ["p95 is 61 s, above 60 s", "errors are 2.00%, above 1.00%"]
-    assert parse_slo("p95=1s,p95=2h").latency == {0.95: 1.0}
+    assert parse_slo("p95=1s,p95=2h").max_seconds == {0.95: 1.0}
     assert slo.violations({0.95: 1234.2, 0.5: 3.0}) == ["p95 is 1234 s, above 60 s"]
     assert slo.violations({0.95: 60.013, 0.5: 3.0}) == ["p95 is 60.01 s, above 60 s"]
     assert slo.violations({0.95: float("nan"), 0.5: 3.0}) == ["p95 is nan s, above 60 s"]

@@ -68,8 +68,8 @@ def test_the_written_config_is_valid_and_has_the_planned_replicas(config: dict[s
 
 
 def test_the_calls_and_the_batch_of_a_replica_are_read_from_the_config() -> None:
-    assert read_served(ROOT / "examples/ltx2/l4-h100.yaml").limits["ltx2", "denoiser"] == ReplicaLimits(accepts=10)
-    assert read_served(ROOT / "examples/ltx2/one-80gb.yaml").limits["ltx2", "denoiser"].batch == 1
+    assert read_served(ROOT / "examples/ltx2/l4-h100.yaml").limits["ltx2", "denoiser"] == ReplicaLimits(max_ongoing_calls=10)
+    assert read_served(ROOT / "examples/ltx2/one-80gb.yaml").limits["ltx2", "denoiser"].max_batch_size == 1
 
 
 def test_everything_else_stays(config: dict[str, Any]) -> None:
@@ -102,7 +102,7 @@ def test_autoscaling_is_replaced_by_the_planned_replicas(tmp_path: Path, plan: P
 
 
 def test_slots_and_queues_are_large_enough_for_the_peak(config: dict[str, Any], plan: Plan) -> None:
-    peak = plan.verdict.outcome.peak
+    peak = plan.verdict.outcome.max_jobs_at_once
     slots = deployment(config, "api", "dispatcher")["user_config"]["slots"]
     assert slots >= peak > 2
     assert all(with_defaults(deployment(config, "miniature", stage))["max_queued_requests"] >= slots for stage in STAGES)
@@ -116,13 +116,15 @@ def test_many_slots_are_spread_over_several_dispatchers(served: ServedConfig) ->
 
 def test_slots_and_resources_stay_where_cores_are_shared(served: ServedConfig) -> None:
     config = with_sizes(served, sizes(), cpu_pools())
-    assert deployment(config, "api", "dispatcher")["user_config"]["slots"] == served.slots
+    assert deployment(config, "api", "dispatcher")["user_config"]["slots"] == served.job_slots
     assert deployment(config, "miniature", "denoiser")["ray_actor_options"] == {"num_cpus": 0.1}
 
 
 def test_the_shutdown_timeout_is_long_enough_for_the_longest_step(served: ServedConfig) -> None:
     slow = sizes()
-    config = with_sizes(served, PlannedSizes(slow.replicas, dict.fromkeys(slow.seconds, 170.0), slow.visits, 2), gpu_pools())
+    config = with_sizes(
+        served, PlannedSizes(slow.replicas, dict.fromkeys(slow.max_call_seconds, 170.0), slow.max_calls_per_job, 2), gpu_pools()
+    )
     assert deployment(config, "miniature", "vae_decoder")["graceful_shutdown_timeout_s"] == 340
 
 
@@ -151,8 +153,8 @@ def test_families_that_share_their_deployments_are_sized_apart() -> None:
 
 def test_a_family_without_its_folder_is_planned_from_its_config() -> None:
     served = read_served(ROOT / "examples/ltx2/l4-h100.yaml")
-    assert served.absent == {"ltx2": "/models/LTX-2.3-distilled does not exist here; planned as LTX-2 2.3, distilled, bfloat16"}
-    assert served.families["ltx2"].is_distilled and served.slots == 10
+    assert served.missing_file_notes == {"ltx2": "/models/LTX-2.3-distilled does not exist here; planned as LTX-2 2.3, distilled, bfloat16"}
+    assert served.families["ltx2"].is_distilled and served.job_slots == 10
 
 
 def test_such_a_family_keeps_its_acceleration_and_says_which_files_it_lacks(tmp_path: Path) -> None:
@@ -162,7 +164,7 @@ def test_such_a_family_keeps_its_acceleration_and_says_which_files_it_lacks(tmp_
     (path := tmp_path / "config.yaml").write_text(yaml.safe_dump(config))
     served = read_served(path)
     assert (served.families["ltx2"].acceleration, served.families["ltx2"].magnitudes) == ("regular", (table,))
-    assert served.absent["ltx2"].endswith("; /models/taeltx2_3.pth does not exist here; planned without tiny_decoder")
+    assert served.missing_file_notes["ltx2"].endswith("; /models/taeltx2_3.pth does not exist here; planned without tiny_decoder")
 
 
 def test_slots_are_planned_when_dispatchers_scale_automatically(tmp_path: Path) -> None:
@@ -171,7 +173,7 @@ def test_slots_are_planned_when_dispatchers_scale_automatically(tmp_path: Path) 
     path = tmp_path / "auto.yaml"
     path.write_text(yaml.dump(base))
     auto = read_served(path)
-    assert auto.slots == UNLIMITED
+    assert auto.job_slots == UNLIMITED
     dispatcher = deployment(with_sizes(auto, sizes(at_once=8), cpu_pools()), "api", "dispatcher")
     assert (dispatcher["num_replicas"], dispatcher["user_config"]["slots"]) == (1, 10)
 

@@ -53,7 +53,7 @@ def test_a_file_for_acceleration_must_be_where_pods_find_it(arg, way_out):
 def a_thousand_gpus(choice):
     """Scale a layout of eight to 87 videos a second, of 11.5 GPU seconds each."""
     pools = tuple(pool.model_copy(update={"max": 125 * pool.max}) for pool in choice.layout.pools)
-    return replace(choice, layout=replace(choice.layout, pools=pools, videos_per_hour=87 * 3600, slots=3000))
+    return replace(choice, layout=replace(choice.layout, pools=pools, videos_per_hour=87 * 3600, job_slots=3000))
 
 
 def test_the_api_grows_with_the_planned_throughput(choice):
@@ -114,14 +114,14 @@ def test_an_application_of_ones_own_and_an_api_without_keys_are_rendered(overlay
 
 def test_the_shipped_wan_has_room_for_720p_and_its_loras():
     layout = plan_layout(costs_of_overlay("gpu-wan"), parse_gpus(GPUS), form="pools").layout
-    beside = [each for each in layout.deployments if "h100" in each.replicas]
-    taken = sum(each.loaded + (each.budget or 0) for each in beside)
+    beside = [each for each in layout.deployments if "h100" in each.replicas_by_pool]
+    taken = sum(each.weight_bytes + (each.vae_budget_bytes or 0) for each in beside)
     assert layout.pools[0].gpu_kind.fits(taken + 7.5e9 + 4e9, processes=len(beside))
 
 
 def test_a_pod_that_loads_ltx2_stays_below_the_share_at_which_ray_kills_workers():
     layout = plan_layout(costs_of_overlay("gpu-ltx2"), parse_gpus(GPUS), form="pools").layout
-    beside = [each for each in layout.deployments if layout.pools[0].name in each.replicas]
+    beside = [each for each in layout.deployments if layout.pools[0].name in each.replicas_by_pool]
     assert {"ltx2.text_encoder", "ltx2.refiner"} <= {each.name for each in beside}
     taken = 38e9 + 30e9 + 4e9 + 2e9 * (len(beside) + 1)  # their weights, the budget of LoRAs, the replicas and Ray
-    assert taken < 0.95 * layout.pools[0].gibibytes_a_gpu * 2**30 < 1.1 * taken
+    assert taken < 0.95 * layout.pools[0].ram_gib_per_gpu * 2**30 < 1.1 * taken

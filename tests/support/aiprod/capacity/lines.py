@@ -6,7 +6,7 @@ from typing import Any
 import numpy as np
 
 from aiprod.capacity.simulation.model import Model, StageQueue, StageVisit
-from aiprod.capacity.traffic import Columns
+from aiprod.capacity.traffic import ArrivalColumns
 
 
 def tandem(seconds: Sequence[float], replicas: Sequence[int], *, hop: float = 0.0, spread: float = 0.0, **options: Any) -> Model:
@@ -16,14 +16,14 @@ def tandem(seconds: Sequence[float], replicas: Sequence[int], *, hop: float = 0.
     return Model(lines, (visits,), (0,), **options)
 
 
-def arrivals(at: Sequence[float], *, kind: Sequence[int] | None = None, cancelled_at: dict[int, float] | None = None) -> Columns:
+def arrivals(at: Sequence[float], *, kind: Sequence[int] | None = None, cancelled_at: dict[int, float] | None = None) -> ArrivalColumns:
     ends = np.full(len(at), np.inf)
     for job, time in (cancelled_at or {}).items():
         ends[job] = time
-    return Columns(np.array(at, dtype=float), np.array(kind or [0] * len(at)), ends)
+    return ArrivalColumns(np.array(at, dtype=float), np.array(kind or [0] * len(at)), ends)
 
 
-def poisson(rate: float, seconds: float, *, seed: int = 1) -> Columns:
+def poisson(rate: float, seconds: float, *, seed: int = 1) -> ArrivalColumns:
     rng = np.random.default_rng(seed)
     at = np.cumsum(rng.exponential(1 / rate, size=int(rate * seconds)))
-    return Columns(at, np.zeros(len(at), dtype=np.int64), np.full(len(at), np.inf))
+    return ArrivalColumns(at, np.zeros(len(at), dtype=np.int64), np.full(len(at), np.inf))

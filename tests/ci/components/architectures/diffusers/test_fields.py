@@ -203,4 +203,4 @@ def test_the_largest_video_passes_all_stages_on_the_meta_device(name, folder_of,
     limits, step, (width, height) = served.family.limits, served.family.grid.space, longest_sides(served)
     size = f"{width}x{min(limits.max_pixels // width // step * step, height)}"
     plan = served.read(**base_of(served), size=size, num_frames=limits.max_frames, strict=True).plan
-    assert Rehearsal(served.family, plan).steps["video"].peak > 0
+    assert Rehearsal(served.family, plan).steps["video"].peak_bytes > 0

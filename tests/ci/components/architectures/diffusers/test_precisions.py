@@ -81,7 +81,7 @@ def test_fit_counts_the_bytes_that_float8_saves_of_loaded_weights(name: str, fol
         """Return what is counted of the outlines of other stages' networks."""
         family = family_of(folder_of(name), precision)
         loaded = bytes_of(PREPARE[stage](family.load(part), family.options, device=CPU) for part in family.networks_of(stage))
-        return Rehearsal(family, cut_after(plan_small_video(family), ())).needs_of(stage).weights - loaded
+        return Rehearsal(family, cut_after(plan_small_video(family), ())).needs_of(stage).weight_bytes - loaded
 
     for stage in PREPARE:
         assert beside_weights(FLOAT8, stage) == beside_weights("bfloat16", stage) >= 0, stage

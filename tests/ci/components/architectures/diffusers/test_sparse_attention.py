@@ -227,7 +227,7 @@ def test_a_rehearsal_counts_only_the_chosen_blocks():
             attend_blocks(q, q, q, chosen, sizes, 64)
     ((operation, count),) = meter.operations.items()
     assert (operation.kind, operation.flops, count) == ("attention", 2 * 2 * (20 * 64) * (4 * 64) * 3 * 128, 2)
-    assert meter.peak == pytest.approx(2 * q.numel(), rel=0.01)  # the result alone
+    assert meter.peak_bytes == pytest.approx(2 * q.numel(), rel=0.01)  # the result alone
 
 
 @pytest.mark.parametrize(

@@ -346,7 +346,7 @@ def test_a_short_sample_of_the_published_size_is_decoded_in_16_gb(folder_of, tmp
     family = make_family("it", weights=str(weights))
     family = with_sampling_options(family, make_recipe({"data": "clips", "device": "cuda"}, family))
     plan = parse_request({"prompt": "a street", "num_frames": 9}, family=family).plan(family)
-    assert Rehearsal(family, plan).needs_of("vae_decoder").peak < 16e9
+    assert Rehearsal(family, plan).needs_of("vae_decoder").peak_bytes < 16e9
 
 
 # Short name -> GB of the GPU -> how the weights are stored, whether they are offloaded, and the frames of a clip.

@@ -23,7 +23,7 @@ from aiprod.capacity.rehearsal.meter import Meter
 from aiprod.capacity.rehearsal.runner import Rehearsal, StageNeeds, cut_after
 from aiprod.capacity.sample_requests import default_request, smallest_request
 from aiprod.capacity.timing.computed_times import with_estimated_times
-from aiprod.capacity.timing.exchanges import sharing_of
+from aiprod.capacity.timing.exchanges import parallelism_of
 from aiprod.cli.main import app
 from aiprod.cli.serving.planned_start import MAX_WORKING_BYTES
 from aiprod_components.architectures import make_family
@@ -87,8 +87,10 @@ def test_a_true_model_is_accepted_planned_priced_and_rehearsed(name: str, true_f
     for stage, each in needs.items():
         on_disk = sum(file.stat().st_size for part in family.networks_of(stage) for file in true_folder(name).glob(f"{part}/*.safetensors"))
         minimum = 0.4 if stage.startswith("vae") else 0.99  # of Wan's VAE, each stage keeps only its half
-        assert on_disk * minimum < each.weights < (2 if stage.startswith("vae") else 1.15) * on_disk + 0.3e9, stage  # some are in float32
-    assert needs["vae_decoder"].working > 3 * 2 * family.video.pixels  # the frames themselves
+        assert on_disk * minimum < each.weight_bytes < (2 if stage.startswith("vae") else 1.15) * on_disk + 0.3e9, (
+            stage
+        )  # some are in float32
+    assert needs["vae_decoder"].working_bytes > 3 * 2 * family.video.pixels  # the frames themselves
     variants = fitting_configs.default_costs(true_folder(name)).models[0].variants
     stages = variants[0].stages
     assert max(each.ways[-1].working for each in stages.values()) < MAX_WORKING_BYTES
@@ -96,14 +98,14 @@ def test_a_true_model_is_accepted_planned_priced_and_rehearsed(name: str, true_f
         now, then = ((each.min_bytes, each.ways[0].seconds["H100"]) for each in (stages[stage], kept))
         assert now == pytest.approx(then, rel=0.05), f"run python -m benchmarks.sizing.stage_costs --models {name}"
     if name in NAMED:
-        now, then = ([each.stages["denoiser"].weights for each in listed] for listed in (variants, recorded(name).models[0].variants))
+        now, then = ([each.stages["denoiser"].weight_bytes for each in listed] for listed in (variants, recorded(name).models[0].variants))
         assert now == pytest.approx(then, rel=0.05), f"run python -m benchmarks.sizing.stage_costs --models {name}"
 
 
 @pytest.mark.parametrize("name", one_of_each_class("wan-2.1-i2v", turn=1))
 def test_the_smallest_video_of_every_class_is_rehearsed(name: str, folder_of: FolderOf):
     family = make_family("it", weights=str(folder_of(name)))
-    assert Rehearsal(family, smallest_request(family).plan(family)).stages["denoiser"].working > 0
+    assert Rehearsal(family, smallest_request(family).plan(family)).stages["denoiser"].working_bytes > 0
 
 
 @pytest.mark.parametrize("name", slow_but([*GOALS, "aiprod"], *QUICK))
@@ -132,7 +134,7 @@ def test_a_step_on_eight_gpus_computes_to_about_the_seconds_in_lightx2vs_readme(
     published = PUBLISHED["lightx2v-step"]
     rehearsal, family = true_size.rehearse_workload(true_size.Workload("", published.model, published.fields), true_folder)
     (step,) = [each for each in rehearsal.plan.steps if each.name == published.step]
-    computed = sharing_of(family).seconds(step.call, rehearsal.plan.work_of(step), rehearsal.steps[step.name], find_gpu(card), ranks=8)
+    computed = parallelism_of(family).seconds(step.call, rehearsal.plan.work_of(step), rehearsal.steps[step.name], find_gpu(card), ranks=8)
     assert seconds / (published.share * computed) == pytest.approx(1, abs=0.25)
 
 
@@ -157,7 +159,7 @@ def test_a_denoiser_takes_the_work_and_the_memory_that_its_widths_say(name: str,
     # The feed-forward has its inner layer before and after the activation.
     # Beside these, a block holds a few copies of the tokens.
     minimum = 2 * tokens * inner * 2
-    assert minimum < needs.working < minimum + 7 * tokens * width * 4
+    assert minimum < needs.working_bytes < minimum + 7 * tokens * width * 4
 
 
 @pytest.mark.slow
@@ -182,7 +184,7 @@ def test_the_cache_counts_with_what_it_remembers_and_all_blocks(name: str, true_
 @pytest.mark.slow
 def test_hunyuans_mask_takes_no_square_memory(true_folder: FolderOf):
     tokens = 31 * 45 * 80
-    assert needs_of(true_folder("hunyuan1.5-720p"))["denoiser"].working < tokens**2  # one byte for each pair
+    assert needs_of(true_folder("hunyuan1.5-720p"))["denoiser"].working_bytes < tokens**2  # one byte for each pair
 
 
 @pytest.mark.parametrize(("mask", "bytes_a_pair"), [(None, 0), (torch.bfloat16, 2), (torch.bool, 1 + 2)])
@@ -191,7 +193,7 @@ def test_attention_takes_its_result_and_a_copy_of_a_boolean_mask(mask: torch.dty
     with torch.inference_mode(), Meter() as counted:
         q = torch.empty(1, 24, tokens, 128, dtype=torch.bfloat16, device="meta")
         F.scaled_dot_product_attention(q, q, q, attn_mask=mask and torch.empty(tokens, tokens, dtype=mask, device="meta"))
-    assert counted.peak == 2 * tokens * 3072 * 2 + bytes_a_pair * tokens**2
+    assert counted.peak_bytes == 2 * tokens * 3072 * 2 + bytes_a_pair * tokens**2
 
 
 @pytest.mark.slow
@@ -203,7 +205,7 @@ def test_what_is_counted_again_takes_as_much_as_what_is_run_again(name: str, fol
     repeated = Rehearsal(family, plan).steps
     monkeypatch.setattr(meter, "_key_of", lambda _: object())
     for step, run in Rehearsal(family, plan).steps.items():
-        assert repeated[step].peak == pytest.approx(run.peak, rel=0.01) and repeated[step].flops == run.flops, step
+        assert repeated[step].peak_bytes == pytest.approx(run.peak_bytes, rel=0.01) and repeated[step].flops == run.flops, step
 
 
 @pytest.mark.slow
@@ -291,7 +293,7 @@ def test_offloading_is_counted_with_two_pinned_blocks(name: str, true_folder: Fo
     family: Any = make_family("it", weights=str(true_folder(name)), offload="group")
     block = next(iter(blocks_of(family.outline("transformer")).values()))
     pinned = 2 * sum(1 << (weight.nbytes - 1).bit_length() for weight in block.parameters())
-    weights = Rehearsal(family, cut_after(default_request(family).plan(family), ())).needs_of("denoiser").weights
+    weights = Rehearsal(family, cut_after(default_request(family).plan(family), ())).needs_of("denoiser").weight_bytes
     said = fit(true_folder(name), "--frames", "1", "--arg", "offload=group")["denoiser"]
     assert weights + pinned < said["main_memory_gb"] * 1e9 == pytest.approx(offloaded_bytes("denoiser", weights), rel=0.001)
     assert said["peak_gb"] < said["weights_gb"] / 4

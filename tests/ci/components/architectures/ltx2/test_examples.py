@@ -97,12 +97,12 @@ def test_one_gpu_holds_the_default_video_at_true_size_in_the_batches_of_its_exam
     request = parse_request({"prompt": "waves", "pipeline": default_pipeline(family)}, family=family)
     rehearsal = Rehearsal(family, request.plan(family))
     shares = {each["name"]: each["ray_actor_options"].get("num_gpus") for each in stages_in(config)}
-    weights = float(sum(each.weights for each in rehearsal.stages.values()))
+    weights = float(sum(each.weight_bytes for each in rehearsal.stages.values()))
     room = budget_in_pool(gpu.memory_gb * 1e9, weights=weights, fraction=shares["vae_decoder"], processes=len(shares))
     needs = {stage: rehearsal.needs_in(room, stage) for stage in rehearsal.stages}
     batches = {each["name"]: each["user_config"].get("batch", MAX_BATCH_SIZE) for each in stages_in(config)}
-    others = sum((batches[stage] - 1) * (needs[stage].peak - needs[stage].weights) for stage in ("denoiser", "refiner"))
-    assert gpu.fits(sum(each.peak for each in needs.values()) + others, processes=len(batches))
+    others = sum((batches[stage] - 1) * (needs[stage].peak_bytes - needs[stage].weight_bytes) for stage in ("denoiser", "refiner"))
+    assert gpu.fits(sum(each.peak_bytes for each in needs.values()) + others, processes=len(batches))
 
 
 @pytest.mark.parametrize("example", EXAMPLES)

@@ -184,7 +184,7 @@ def test_all_files_together_make_a_video_and_rehearse(h3, files, tmp_path):
     assert served.make(**body) == Served(h3, precision="bfloat16", audio_vae=audio, **files[0]).make(**body)
     rehearsed = Rehearsal(served.family, served.read(**body).plan).stages
     for stage in ("text_encoder", "denoiser", "vae_decoder"):
-        assert rehearsed[stage].weights == pytest.approx(resident_bytes(served.family, stage), rel=0.02), stage
+        assert rehearsed[stage].weight_bytes == pytest.approx(resident_bytes(served.family, stage), rel=0.02), stage
 
 
 @slow

@@ -264,4 +264,4 @@ def test_the_widest_the_tallest_and_the_longest_video_are_made(end, asked):
 def test_the_largest_chunk_passes_all_stages_on_the_meta_device(pipeline, family_for):
     family = family_for("2.5")
     plan = Asked(family, pipeline).read({"size": "3840x2176", "num_frames": 1201, "fps": 60, "strict": True}).plan
-    assert Rehearsal(family, plan).steps["video"].peak > 0
+    assert Rehearsal(family, plan).steps["video"].peak_bytes > 0

@@ -79,7 +79,7 @@ def test_a_layout_for_accelerated_traffic_has_the_tiny_decoders_seconds_and_room
         typical = RehearsedRequest(asked.request, Rehearsal(served.family, asked.plan, gpu))
         ways.append(work_of({}, served.family, [typical], [gpu]).stages["vae_decoder"].ways[0])
     exact, fast = ways
-    assert fast.working == exact.working > typical.rehearsal.steps["video"].working
+    assert fast.working == exact.working > typical.rehearsal.steps["video"].working_bytes
     assert fast.seconds[gpu.timing_key] == pytest.approx(typical.rehearsal.steps["video"].seconds(gpu))
 
 
@@ -91,6 +91,6 @@ def test_its_memory_is_as_estimated_and_does_not_grow_with_the_length(name, file
     for num_frames in (13, 121):
         video = VideoShape(num_frames, 704, 1280, 24.0)
         call = DecodeTiny((TensorTree.of(([torch.zeros(1, *family.tiny_decoder_format.grid.shape_of(video))], {})),), video)
-        working.append(rehearse(family, call)[0].working)
+        working.append(rehearse(family, call)[0].working_bytes)
     estimate = make_stage("vae_decoder", family, device=torch.device("meta")).working_bytes(call)
     assert working[1] < 1.1 * working[0] and working[1] <= estimate < 1.5e9

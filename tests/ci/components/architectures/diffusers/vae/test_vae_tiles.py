@@ -129,7 +129,7 @@ def test_a_footprint_is_what_the_published_vae_takes(name: str, space: int):
         latents = torch.empty(1, vae.config.get("z_dim") or vae.config.latent_channels, *shape, dtype=torch.bfloat16)
         weights = meter.begin()
         list(stream_frames(vae, latents) if name == WAN_VAE else vae.decode(latents))
-    assert 0.7 < (meter.peak - weights) / (2 * footprint.numbers(tile, space=space)) < 1.05
+    assert 0.7 < (meter.peak_bytes - weights) / (2 * footprint.numbers(tile, space=space)) < 1.05
 
 
 @pytest.mark.slow
@@ -139,4 +139,4 @@ def test_other_families_use_their_room_and_stay_within_it(name: str, shape: tupl
     call = DecodeVideo((Latents(torch.zeros(1, *shape)),), VideoShape(num_frames=121, height=1088, width=1920, frame_rate=24.0))
     small, fitted, whole = (rehearse(replace(family, vae_budget=MemoryBudget(size, size)), call)[0] for size in (0.0, tight, 70e9))
     assert whole.flops < fitted.flops < small.flops
-    assert tight / 2 < fitted.working < tight
+    assert tight / 2 < fitted.working_bytes < tight
