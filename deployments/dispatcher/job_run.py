@@ -18,7 +18,7 @@ from deployments.dispatcher.plan_runner import admit_at_once, run_plan, steps_to
 from deployments.dispatcher.stage_load import StepTimer
 from deployments.jobs.records import Claim, Job, StepReceipt
 from deployments.jobs.spans import attempt_trace_context
-from deployments.messages.envelope import Sealed
+from deployments.messages.envelope import Envelope
 from deployments.messages.orders import CachedStep, ForJob, Order, Publish, Published, Report
 from deployments.messages.receipts import applied_loras
 from deployments.results.index import CachedResult
@@ -234,10 +234,10 @@ class JobRun:
                 await in_store_thread(self._job_cache.forget, finished.location)
         needless = self._job_cache.needless_parts(cached, has_video=self._output is not None)
         cached = {name: found for name, found in cached.items() if name not in needless}
-        there: dict[str, CachedStep | Sealed] = dict.fromkeys(needless, Sealed.of("", receipts=()))
+        there: dict[str, CachedStep | Envelope] = dict.fromkeys(needless, Envelope.of("", receipts=()))
         there |= {name: CachedStep(found.location) for name, found in cached.items()}
         if (output := self._output) is not None:
-            there[self.plan.output] = Sealed.of(Published(output["prefix"], output["files"], output["frames_digest"]), receipts=())
+            there[self.plan.output] = Envelope.of(Published(output["prefix"], output["files"], output["frames_digest"]), receipts=())
         self._cached = set(there)
         self._begun = set()
         self._ended = set()
@@ -256,7 +256,7 @@ class JobRun:
         assert self._output is not None, "the plan's output was taken"
         return self._output
 
-    async def _call(self, cached: Mapping[str, CachedStep | Sealed]) -> None:
+    async def _call(self, cached: Mapping[str, CachedStep | Envelope]) -> None:
         stage_ids = {step.name: step.stage_id for step in self.plan.steps}
 
         def send(step: Step) -> Order:
@@ -283,19 +283,19 @@ class JobRun:
                 self._checked_previews.stop()
                 self._checked_previews = None
 
-    async def _take(self, step: Step, sealed: Sealed) -> None:
+    async def _take(self, step: Step, envelope: Envelope) -> None:
         """Note the result of the output, or of a step aside. Raises ModerationError for a check that has refused something."""
-        self.receipts = merge_receipts(self.receipts, sealed.receipts)
-        self.unrecorded += sealed.unsent
-        for receipt in sealed.receipts:
+        self.receipts = merge_receipts(self.receipts, envelope.receipts)
+        self.unrecorded += envelope.unsent
+        for receipt in envelope.receipts:
             self.times.note_receipt(receipt)
         if step.name == self.plan.output:
-            self._output = asdict(sealed.open())
-        elif step.stage_id == MODERATOR and (verdict := sealed.receipts[-1]["verdict"])["flagged"]:  # type: ignore[typeddict-item]
+            self._output = asdict(envelope.open())
+        elif step.stage_id == MODERATOR and (verdict := envelope.receipts[-1]["verdict"])["flagged"]:  # type: ignore[typeddict-item]
             reason = f" ({', '.join(verdict['categories'])})" if verdict["categories"] else ""
             raise ModerationError(f"moderation has refused {verdict['subject']}{reason}; ask for something else")
-        elif sealed.kind is StreamPart and (step.stage_id == MODERATOR or not self._args.checks_frames):
-            await in_store_thread(self._job_cache.add_part, sealed.open())
+        elif envelope.kind is StreamPart and (step.stage_id == MODERATOR or not self._args.checks_frames):
+            await in_store_thread(self._job_cache.add_part, envelope.open())
 
     def _copy_video(self, cached: CachedResult) -> dict[str, Any]:
         """Copy the files of another job's video, which is the same; the video itself last."""

@@ -18,7 +18,7 @@ from aiprod_components.plan import Plan, Step, call_cost, parts_of, split_stage_
 from aiprod_components.values import Upload
 from deployments import ray_internals
 from deployments.config.defaults import API, MODERATOR
-from deployments.messages.envelope import Sealed
+from deployments.messages.envelope import Envelope
 from deployments.messages.orders import CachedStep, Order
 
 # Ray's errors for a replica or result that is gone.
@@ -48,11 +48,11 @@ async def run_plan(
     *,
     handles: Mapping[str, DeploymentHandle],
     order: Callable[[Step], Order] = order_without_job,
-    cached: Mapping[str, CachedStep | Sealed] | None = None,
+    cached: Mapping[str, CachedStep | Envelope] | None = None,
     on_ended: Callable[[Step], None] = lambda step: None,
-    on_result: Callable[[Step, Sealed], Awaitable[None]] | None = None,
+    on_result: Callable[[Step, Envelope], Awaitable[None]] | None = None,
     admit: Callable[[str, float], Awaitable[Callable[[], None]]] = admit_at_once,
-) -> Sealed:
+) -> Envelope:
     """Run a plan on Ray Serve, whose router chooses a replica for each call.
 
     `handles` are the stages' Serve handles, keyed by `Step.stage_id`. That is `denoiser` for a stage of the plan's own

@@ -1,7 +1,7 @@
 """Pack a stage's result (latents, embeds) for Ray's object store, and unpack it in the next stage.
 
-The class `Sealed` is the envelope. It holds the raw bytes of the result's tensors, their shapes and dtypes, and the
-receipts (timings) of the steps that made the result. `Sealed.of` packs a value, and `Sealed.open` unpacks it.
+An `Envelope` holds the raw bytes of the result's tensors, their shapes and dtypes, and the
+receipts (timings) of the steps that made the result. `Envelope.of` packs a value, and `Envelope.open` unpacks it.
 
 Ray would send a tensor through torch's own pickling, which copies it twice. Raw bytes bypass the pickle stream (as
 out-of-band buffers of pickle protocol 5), which is six times as fast.
@@ -78,8 +78,8 @@ class TensorBytes:
 
 
 @dataclass(frozen=True)
-class Sealed:
-    """The envelope in which a value travels from one stage to the next.
+class Envelope:
+    """Carries a value from one stage to the next.
 
     `kind` is the value's class, and `parts` are its fields, with each tensor as `TensorBytes`.
     `receipts` are those of all steps that led to the value, so a job's last result has the timings of all its steps.
@@ -93,7 +93,7 @@ class Sealed:
     unsent: "tuple[Report, ...]" = ()
 
     @classmethod
-    def of(cls, value: Any, *, receipts: tuple[StepReceipt, ...]) -> "Sealed":
+    def of(cls, value: Any, *, receipts: tuple[StepReceipt, ...]) -> "Envelope":
         """Seal a text, or a dataclass whose tensors are on the CPU and directly in its fields."""
         if isinstance(value, str):
             return cls(str, {"object": value}, receipts)  # by the name of `str`'s parameter, so that `open` makes it like the others
@@ -118,7 +118,7 @@ class Sealed:
         return _read, (SCHEMA, self.kind, self.parts, self.receipts, self.sealed_at, self.unsent)
 
 
-def merge_receipts(sources: Iterable[Sealed]) -> tuple[StepReceipt, ...]:
+def merge_receipts(sources: Iterable[Envelope]) -> tuple[StepReceipt, ...]:
     """Return the receipts of all sources in order, each step's once."""
     return tuple({receipt["step"]: receipt for source in sources for receipt in source.receipts}.values())
 
@@ -137,7 +137,7 @@ def _is_tensor(part: Any) -> bool:
     return torch is not None and isinstance(part, torch.Tensor)
 
 
-def _read(schema: int, *content: Any) -> Sealed:
+def _read(schema: int, *content: Any) -> Envelope:
     if schema != SCHEMA:
         raise ValueError(f"a stage sent envelope schema {schema} and this one reads {SCHEMA}; deploy one version of AIPROD everywhere")
-    return Sealed(*content)
+    return Envelope(*content)

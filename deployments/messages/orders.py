@@ -55,7 +55,7 @@ class ForJob:
     is_repeated: bool = False  # an earlier try may have left a sampler checkpoint
     is_watched: bool = False  # a client watches the job, and wants previews
     dispatcher: str = ""  # replica id of the dispatcher that gets the progress reports
-    # A short step sends no progress report itself, but attaches the report to its result (`Sealed.unsent`).
+    # A short step sends no progress report itself, but attaches the report to its result (`Envelope.unsent`).
     # A later step that receives the result passes the report on to the dispatcher.
     # `carries` names the earlier steps whose reports this step must pass on.
     carries: tuple[str, ...] = ()

@@ -17,7 +17,7 @@ import torch
 
 from aiprod_components.errors import MissingArtifactError
 from aiprod_components.tensors import AudioLatents, Latents, OpticalFlow, PromptEmbeds, TensorTree, Waveform
-from deployments.messages.envelope import Sealed, TensorBytes
+from deployments.messages.envelope import Envelope, TensorBytes
 
 # The classes of result that can be stored, by name. A finished video is not among them: it is stored as a media file.
 KINDS: dict[str, type] = {kind.__name__: kind for kind in (PromptEmbeds, Latents, AudioLatents, Waveform, OpticalFlow, TensorTree, str)}
@@ -35,14 +35,14 @@ DTYPES: dict[str, torch.dtype] = {
 DTYPE_NAMES = {dtype: name for name, dtype in DTYPES.items()}  # the reverse of DTYPES
 
 
-def to_bytes(sealed: Sealed) -> memoryview:
-    """Serialize the result in the envelope `sealed`.
+def to_bytes(envelope: Envelope) -> memoryview:
+    """Serialize an envelope's result.
 
     Each tensor is copied only once, and without the GIL. The result travels to the next stage meanwhile, and must not be slowed.
     Raises KeyError for a type of value that cannot be stored.
     """
-    kind = KINDS[sealed.kind.__name__].__name__  # the lookup raises the KeyError for an unsupported class
-    tensors = {name: part for name, part in sealed.parts.items() if isinstance(part, TensorBytes)}
+    kind = KINDS[envelope.kind.__name__].__name__  # the lookup raises the KeyError for an unsupported class
+    tensors = {name: part for name, part in envelope.parts.items() if isinstance(part, TensorBytes)}
     # Describe what safetensors cannot express. "orders" has each tensor's dimensions, from the largest stride to the
     # smallest. "shapes" has the original shapes, and "values" has the fields that are not tensors.
     description = json.dumps(
@@ -50,7 +50,7 @@ def to_bytes(sealed: Sealed) -> memoryview:
             "kind": kind,
             "orders": {name: part.order for name, part in tensors.items()},
             "shapes": {name: part.shape for name, part in tensors.items()},
-            "values": {name: part for name, part in sealed.parts.items() if name not in tensors},
+            "values": {name: part for name, part in envelope.parts.items() if name not in tensors},
         }
     )
     # Where each tensor's bytes begin, followed by where the last one ends.
@@ -70,7 +70,7 @@ def to_bytes(sealed: Sealed) -> memoryview:
     return file_bytes.data
 
 
-def from_bytes(data: bytes | memoryview) -> Sealed:
+def from_bytes(data: bytes | memoryview) -> Envelope:
     """Read a stored result; its tensors stay where they are in `data`. Raises MissingArtifactError when it is damaged."""
     try:
         data_start = 8 + int.from_bytes(data[:8], "little")
@@ -85,7 +85,7 @@ def from_bytes(data: bytes | memoryview) -> Sealed:
         ordered = {f.name: parts[f.name] for f in fields(kind)} if kind is not str else parts
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise MissingArtifactError(f"the kept result of a step cannot be read ({type(error).__name__})") from error
-    return Sealed(kind, ordered, ())
+    return Envelope(kind, ordered, ())
 
 
 def _checksum(description: str, tensors: Iterable[TensorBytes]) -> str:

@@ -18,7 +18,7 @@ from deployments.config.settings import ApiArgs
 from deployments.head.own_replica import replica_id
 from deployments.head.stoppable import UnhealthyAfterShutdown
 from deployments.jobs.records import StepReceipt, Verdict
-from deployments.messages.envelope import Sealed
+from deployments.messages.envelope import Envelope
 from deployments.messages.orders import Order, Published
 from deployments.moderation.scorers import Item, Scores, make_scorer
 from deployments.scheduling.gate import Gate
@@ -59,14 +59,14 @@ class Moderator(UnhealthyAfterShutdown):
         """Return the verdict on a preview of a running job. Previews are checked outside the plan. Raises ModeratorError."""
         return await self._check(self._frames(preview), priority, step=None)
 
-    async def run(self, order: Order, /, **inputs: Sealed) -> Sealed:
+    async def run(self, order: Order, /, **inputs: Envelope) -> Envelope:
         """Run a moderation step. Return the checked file, if any, with the verdict in its receipt.
 
         Raises ModeratorError if no verdict can be reached.
         """
         began = time.time()
         # `inputs` are the envelopes of earlier steps. Open them, and put their results into the call's arguments.
-        call = cast(CheckRequest | CheckFrames, fill(order.call, {name: sealed.open() for name, sealed in inputs.items()}))
+        call = cast(CheckRequest | CheckFrames, fill(order.call, {name: envelope.open() for name, envelope in inputs.items()}))
         file = call.file if isinstance(call, CheckFrames) else ""
         items = self._request_items(call) if isinstance(call, CheckRequest) else self._frames(file, call.npy_frame_rate)
         if order.job is None:
@@ -85,7 +85,7 @@ class Moderator(UnhealthyAfterShutdown):
             "attempt": 0 if order.job is None else order.job.claim.attempt,
             "verdict": verdict,
         }
-        return Sealed.of(file, receipts=(receipt,))
+        return Envelope.of(file, receipts=(receipt,))
 
     async def _check(self, items: Items, priority: JobPriority, *, step: tuple[str, str] | None) -> Verdict:
         """Decode and score the items one at a time, and stop at the first that is refused.

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from deployments.config.settings import FamilyArgs, SharedArgs
 from deployments.fast_imports import without_gc
 from deployments.head.stoppable import UnhealthyAfterShutdown
-from deployments.messages.envelope import Sealed
+from deployments.messages.envelope import Envelope
 from deployments.messages.orders import CachedStep, Order
 
 if TYPE_CHECKING:
@@ -22,9 +22,9 @@ class _Deployed[R: "replica.Replica"](UnhealthyAfterShutdown):
 
     _replica: R
 
-    async def run(self, order: Order, /, **inputs: Sealed | CachedStep) -> Sealed:
+    async def run(self, order: Order, /, **inputs: Envelope | CachedStep) -> Envelope:
         """Run one step. `inputs` are the results of earlier steps, by step name."""
-        # Here a call's result, such as latents, enters the object store: Ray puts the returned envelope (`Sealed`) there.
+        # Here a call's result, such as latents, enters the object store: Ray puts the returned envelope there.
         # The dispatcher gets only a reference to the envelope, and passes that reference to the next stage.
         return await self._replica.run(order, **inputs)
 

@@ -27,7 +27,7 @@ from deployments.failures import Failure, failure_of
 from deployments.head.cluster import RAY, Cluster
 from deployments.head.own_replica import deployment_options, replica_id
 from deployments.jobs.spans import claim_fields
-from deployments.messages.envelope import Sealed
+from deployments.messages.envelope import Envelope
 from deployments.messages.orders import CachedStep, Order
 from deployments.messages.weights import StageWeights
 from deployments.replica.execution.call_run import CallRun, Inputs, Resources
@@ -129,7 +129,7 @@ class Replica:
             raise NotReadyError(f"this process does not serve {name or 'stages'} of {family} yet; try again")
         return found[0]
 
-    async def run(self, order: Order, /, **inputs: Sealed | CachedStep) -> Sealed:
+    async def run(self, order: Order, /, **inputs: Envelope | CachedStep) -> Envelope:
         """Answer a call; its inputs are keyed by their steps. When cancelled, return only once the stage has stopped working for it."""
         job = order.job
         stage = self._find(order.family if job is None else job.family, order.call.stage)
@@ -139,7 +139,7 @@ class Replica:
             self._health.refuse_if_broken()  # it may have waited
             return await self._answer(order, stage, inputs, must_yield)
 
-    async def _answer(self, order: Order, stage: SwappableStage, inputs: Inputs, must_yield: threading.Event | None) -> Sealed:
+    async def _answer(self, order: Order, stage: SwappableStage, inputs: Inputs, must_yield: threading.Event | None) -> Envelope:
         job = order.job
         whose = (None, "") if job is None else (job.traceparent, job.claim.id)
         with (
@@ -150,7 +150,7 @@ class Replica:
             self._calls.add(call_run)
             self._last_loras = order.demand.loras or self._last_loras
             try:
-                sealed = await call_run.answer(inputs)
+                envelope = await call_run.answer(inputs)
             except Exception as error:
                 if is_device_lost(error):  # only a new process can go on
                     self._health.mark_broken(describe_device_loss(error))
@@ -170,7 +170,7 @@ class Replica:
             finally:
                 self._calls.remove(call_run)
             await call_run.leave()
-            return sealed
+            return envelope
 
     async def record_routing_stats(self) -> dict[str, Any]:
         """Tell the callers' routers of this replica's load. Serve asks for it every few seconds."""

@@ -12,7 +12,7 @@ from dataclasses import replace
 from aiprod_components.byte_cache import ByteCache
 from aiprod_components.errors import MissingArtifactError, UnavailableError
 from aiprod_components.tensors import PromptEmbeds
-from deployments.messages.envelope import LARGE_BYTES, Sealed
+from deployments.messages.envelope import LARGE_BYTES, Envelope
 from deployments.messages.orders import CachedStep, ForJob
 from deployments.messages.step_file import KINDS, from_bytes, to_bytes
 from deployments.replica.execution.host_threads import plain_threads
@@ -35,14 +35,14 @@ ENTRY_BYTES = 2_000  # overhead of each entry of that cache: the key, the envelo
 Content = Callable[[], bytes | memoryview]  # returns a file's content; it is called in the thread that writes the file
 
 
-def is_worth_storing(sealed: Sealed, *, seconds: float, is_needed: bool = False) -> bool:
-    """Return whether to store the result in the envelope `sealed`, which took `seconds` to compute.
+def is_worth_storing(envelope: Envelope, *, seconds: float, is_needed: bool = False) -> bool:
+    """Return whether to store a result that took `seconds` to compute.
 
     A result is worth storing if computing it took longer than storing it would. Set `is_needed` to skip that comparison,
     as for a draft that will be finished later. A result is never stored if a cache file cannot hold its type.
     `KINDS` names the types that a file can hold.
     """
-    return sealed.kind.__name__ in KINDS and (is_needed or seconds > FILE_SECONDS + sealed.nbytes / BYTES_PER_SECOND)
+    return envelope.kind.__name__ in KINDS and (is_needed or seconds > FILE_SECONDS + envelope.nbytes / BYTES_PER_SECOND)
 
 
 class ResultCache:
@@ -68,9 +68,9 @@ class ResultCache:
             self._stores[url] = ArtifactStore(url)
         return self._stores[url]
 
-    def fetch(self, source: Sealed | CachedStep, job: ForJob | None) -> Sealed:
+    def fetch(self, source: Envelope | CachedStep, job: ForJob | None) -> Envelope:
         """Return a call's input. A `CachedStep` is read from RAM or from the store; raises MissingArtifactError if it is gone."""
-        if isinstance(source, Sealed):
+        if isinstance(source, Envelope):
             return source
         assert job is not None, "only a job's steps are kept"
         known = self._memory.get(source.location)
@@ -79,7 +79,7 @@ class ResultCache:
             self._remember(source.location, known)
         return known
 
-    def read(self, artifacts: str, location: str) -> Sealed:
+    def read(self, artifacts: str, location: str) -> Envelope:
         """Read a result or a state. Raises MissingArtifactError, with the location, when it is gone or damaged."""
         try:
             return from_bytes(self.store(artifacts).get(location))
@@ -87,21 +87,21 @@ class ResultCache:
             error.location = location
             raise
 
-    def keep(self, sealed: Sealed, job: ForJob) -> Future[int]:
+    def keep(self, envelope: Envelope, job: ForJob) -> Future[int]:
         """Keep a result. The future has its bytes in the store once the file is complete.
 
         When the store fails or is far behind, the future has 0. A result that a draft needs is always tried, and has the error.
         """
         # Without receipts, as it will be read from the store: they are this job's, not those of another that finds the result.
-        self._remember(job.location, replace(sealed, receipts=()))
+        self._remember(job.location, replace(envelope, receipts=()))
         if self._unwritten_bytes > MAX_UNWRITTEN_BYTES and not job.draft.lasts:
             log.warning("%s is not kept: %d bytes of results still wait for the store", job.location, self._unwritten_bytes)
             skipped = Future[int]()
             skipped.set_result(0)
             return skipped
-        nbytes = sealed.nbytes
+        nbytes = envelope.nbytes
         self._count_unwritten(nbytes)
-        written = self._results.submit(self._write, sealed, job)
+        written = self._results.submit(self._write, envelope, job)
         written.add_done_callback(lambda _: self._count_unwritten(-nbytes))
         return written
 
@@ -109,15 +109,15 @@ class ResultCache:
         with self._lock:
             self._unwritten_bytes += nbytes
 
-    def _remember(self, location: str, sealed: Sealed) -> None:
+    def _remember(self, location: str, envelope: Envelope) -> None:
         """Hold prompts in memory, which many jobs share. Latents may be evicted and sampled again, so only their file counts."""
-        if sealed.kind in (PromptEmbeds, str):
-            self._memory.put(location, sealed)
+        if envelope.kind in (PromptEmbeds, str):
+            self._memory.put(location, envelope)
 
-    def _write(self, sealed: Sealed, job: ForJob) -> int:
-        if sealed.nbytes > LARGE_BYTES:
+    def _write(self, envelope: Envelope, job: ForJob) -> int:
+        if envelope.nbytes > LARGE_BYTES:
             time.sleep(WRITE_DELAY_SECONDS)
-        data = to_bytes(sealed)
+        data = to_bytes(envelope)
         if job.draft.lasts:
             self.store(job.artifacts).put(job.location, data)
             return len(data)
@@ -149,10 +149,10 @@ class ResultMemory:
     """Holds the latest results in RAM, up to `max_bytes`, and evicts the least recently used."""
 
     def __init__(self, max_bytes: int = MEMORY_BYTES) -> None:
-        self._results = ByteCache[str, Sealed](max_bytes)
+        self._results = ByteCache[str, Envelope](max_bytes)
 
-    def get(self, location: str) -> Sealed | None:
+    def get(self, location: str) -> Envelope | None:
         return self._results.get(location)
 
-    def put(self, location: str, sealed: Sealed) -> None:
-        self._results.put(location, sealed, nbytes=ENTRY_BYTES + sealed.nbytes)
+    def put(self, location: str, envelope: Envelope) -> None:
+        self._results.put(location, envelope, nbytes=ENTRY_BYTES + envelope.nbytes)

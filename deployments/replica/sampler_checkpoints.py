@@ -5,7 +5,7 @@ from contextlib import suppress
 
 from aiprod_components.errors import MissingArtifactError, UnavailableError
 from aiprod_components.tensors import TensorTree
-from deployments.messages.envelope import Sealed
+from deployments.messages.envelope import Envelope
 from deployments.messages.orders import ForJob
 from deployments.messages.step_file import to_bytes
 from deployments.replica.result_cache import ResultCache
@@ -50,7 +50,7 @@ class SamplerCheckpoint:
     def store_draft_state(self, paused: TensorTree | None) -> None:
         """Store the sampler state at which a draft stopped, so that a later job can finish it. Block until it is written."""
         if self._draft.paused is not None and paused is not None:
-            self._cache.store(self._artifacts).put(self._draft.paused, to_bytes(Sealed.of(paused, receipts=())))
+            self._cache.store(self._artifacts).put(self._draft.paused, to_bytes(Envelope.of(paused, receipts=())))
 
     def is_due(self, seconds: float) -> bool:
         """Return whether a checkpoint is due after this many seconds of work."""
@@ -61,7 +61,7 @@ class SamplerCheckpoint:
         self._work_seconds_at_write = seconds
         if state is not None:
             self._may_exist = True
-            self._cache.put_later(self._artifacts, self._key, lambda: to_bytes(Sealed.of(state, receipts=())))
+            self._cache.put_later(self._artifacts, self._key, lambda: to_bytes(Envelope.of(state, receipts=())))
 
     def remove(self, *, after: Future[int] | None = None) -> None:
         """Remove a finished call's checkpoint.

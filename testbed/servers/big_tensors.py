@@ -10,7 +10,7 @@ from torch import Tensor
 
 from aiprod_components.plan import Call, Input, Plan, PlanBuilder, Work
 from aiprod_components.values import LatentGrid
-from deployments.messages.envelope import Sealed
+from deployments.messages.envelope import Envelope
 from deployments.messages.orders import Order
 
 APPLICATION = "big_tensors"
@@ -50,20 +50,20 @@ class Maker:
     def __init__(self) -> None:
         self._made: dict[int, Tensor] = {}
 
-    async def run(self, order: Order, /) -> Sealed:
+    async def run(self, order: Order, /) -> Envelope:
         call = cast(Make, order.call)
         if call.megabytes not in self._made:
             self._made = {call.megabytes: torch.ones(call.megabytes * 500_000, dtype=torch.bfloat16)}
-        return Sealed.of(Big(self._made[call.megabytes]), receipts=())
+        return Envelope.of(Big(self._made[call.megabytes]), receipts=())
 
 
 class Adder:
     def __init__(self, maker: DeploymentHandle) -> None:
         """Serve deploys what the root is bound to."""
 
-    async def run(self, order: Order, /, **inputs: Sealed) -> Sealed:
-        (sealed,) = inputs.values()
-        return Sealed.of(Sum(sealed.open().tensor.sum(dtype=torch.float64).item()), receipts=())
+    async def run(self, order: Order, /, **inputs: Envelope) -> Envelope:
+        (envelope,) = inputs.values()
+        return Envelope.of(Sum(envelope.open().tensor.sum(dtype=torch.float64).item()), receipts=())
 
 
 def deploy() -> dict[str, DeploymentHandle]:

@@ -12,7 +12,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.stages import stages_of
 from deployments.config.settings import FamilyArgs, SharedArgs
 from deployments.jobs.tables import jobs, kept_steps, result_owners
-from deployments.messages.envelope import Sealed
+from deployments.messages.envelope import Envelope
 from deployments.messages.orders import Order
 from deployments.replica.replica import Replica, SharedReplica, StageReplica
 from deployments.results.index import STEPS, Key, ResultIndex, Role
@@ -61,7 +61,7 @@ class Replicas(dict[str, Replica]):
         for stage in stages_of(self.family):
             self.cluster.deployment(self.family.name, stage).start(self)
 
-    async def run(self, order: Order, /, **inputs: Any) -> Sealed:
+    async def run(self, order: Order, /, **inputs: Any) -> Envelope:
         return await self[order.call.stage].run(order, **inputs)
 
     async def fingerprint(self, family: str) -> str:

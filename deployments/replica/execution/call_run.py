@@ -25,7 +25,7 @@ from aiprod_components.stages.base import FinishingStage, NotedStage
 from aiprod_components.values import UnenhancedPrompt, Video
 from deployments.head.peer import PeerDeployment
 from deployments.jobs.records import StepReceipt
-from deployments.messages.envelope import LARGE_BYTES, Sealed, is_small, merge_receipts
+from deployments.messages.envelope import LARGE_BYTES, Envelope, is_small, merge_receipts
 from deployments.messages.orders import CachedStep, Order, Publish, Published
 from deployments.messages.receipts import applied_loras
 from deployments.messages.threads import await_thread
@@ -44,8 +44,8 @@ from deployments.telemetry.step_spans import StepSpans
 
 MAX_REMOTE_CALLS = 64  # max concurrent calls of a stage that only waits for remote servers
 
-# A call's inputs, by the name of the step that made each: an envelope with the value (`Sealed`), or its key in the result cache.
-Inputs = Mapping[str, Sealed | CachedStep]
+# A call's inputs, by the name of the step that made each: an envelope with the value, or its key in the result cache.
+Inputs = Mapping[str, Envelope | CachedStep]
 
 
 @dataclass(frozen=True)
@@ -103,8 +103,8 @@ class CallRun:
         """Return the part of the call's cost that its device has yet to compute."""
         return 0.0 if self._is_computed else self._order.demand.cost * self._progress.fraction_left
 
-    async def answer(self, inputs: Inputs) -> Sealed:
-        """Return the sealed result. When cancelled, return only once the phase under way has stopped."""
+    async def answer(self, inputs: Inputs) -> Envelope:
+        """Return the result in an envelope. When cancelled, return only once the phase under way has stopped."""
         job = self._order.job
         try:
             async with nullcontext() if self._reporter is None else self._reporter.reporting():
@@ -126,7 +126,7 @@ class CallRun:
         if self._reporter is not None:
             await self._reporter.announce(is_to_blame=True)
 
-    async def _answer(self, inputs: Inputs) -> Sealed:
+    async def _answer(self, inputs: Inputs) -> Envelope:
         job = self._order.job
         ready_at = self._note_arrival(inputs)
         with self._spans.phase(FETCH):
@@ -144,41 +144,41 @@ class CallRun:
         receipt["cache_hit"] = preset is not None
         if shape is not None and isinstance(value, Published):
             receipt["shape"] = asdict(shape)
-        seal = partial(Sealed.of, value, receipts=(*merge_receipts(opened.values()), receipt))
-        sealed = seal() if is_small(value) else await self._beside(seal)
+        seal = partial(Envelope.of, value, receipts=(*merge_receipts(opened.values()), receipt))
+        envelope = seal() if is_small(value) else await self._beside(seal)
         if self._reporter is None:
-            return sealed
+            return envelope
         unsent = await self._reporter.end(
-            await self._keep(sealed, task),
-            may_wait=sealed.nbytes <= LARGE_BYTES,
+            await self._keep(envelope, task),
+            may_wait=envelope.nbytes <= LARGE_BYTES,
             receipt=receipt,
             batches=tuple(self._progress.batches),
             published=value if isinstance(value, Published) else None,
         )
-        return replace(sealed, unsent=unsent)
+        return replace(envelope, unsent=unsent)
 
     def _note_arrival(self, inputs: Inputs) -> float:
         """Begin the trace, take on the inputs' unsent reports, and return since when the inputs are ready."""
         order = self._order
-        sealed = {name: source for name, source in inputs.items() if isinstance(source, Sealed)}
-        ready_at = max([order.sent_at, *(source.sealed_at for source in sealed.values())])
+        envelopes = {name: source for name, source in inputs.items() if isinstance(source, Envelope)}
+        ready_at = max([order.sent_at, *(source.sealed_at for source in envelopes.values())])
         work = order.call.work(self._stage.family.grid) if self._spans.are_exported else None
         self._spans.begin(queued=max(time.time() - ready_at, 0.0), work=work)
         if order.job is not None and self._reporter is not None:
-            self._reporter.carry(report for name in order.job.carries if name in sealed for report in sealed[name].unsent)
+            self._reporter.carry(report for name in order.job.carries if name in envelopes for report in envelopes[name].unsent)
         return ready_at
 
-    async def _fetch(self, inputs: Inputs) -> tuple[dict[str, Sealed], Call[Any]]:
+    async def _fetch(self, inputs: Inputs) -> tuple[dict[str, Envelope], Call[Any]]:
         """Return the inputs, and the call with their values."""
         job = self._order.job
 
-        def fetch() -> tuple[dict[str, Sealed], Call[Any]]:
+        def fetch() -> tuple[dict[str, Envelope], Call[Any]]:
             if self._checkpoint is not None:
                 self._checkpoint.find()
             opened = {name: self._cache.fetch(source, job) for name, source in inputs.items()}
-            return opened, fill(self._order.call, {name: sealed.open() for name, sealed in opened.items()})
+            return opened, fill(self._order.call, {name: envelope.open() for name, envelope in opened.items()})
 
-        are_small = all(isinstance(source, Sealed) and source.nbytes <= LARGE_BYTES for source in inputs.values())
+        are_small = all(isinstance(source, Envelope) and source.nbytes <= LARGE_BYTES for source in inputs.values())
         may_have_state = job is not None and (job.is_repeated or job.draft.begun)
         return fetch() if are_small and not may_have_state else await self._beside(fetch)
 
@@ -255,7 +255,7 @@ class CallRun:
     def _publish(self, video: Video, artifacts: str, details: Publish) -> Published:
         return publish(video, store=self._cache.store(artifacts), details=details)
 
-    async def _keep(self, sealed: Sealed, task: Task) -> Future[int] | None:
+    async def _keep(self, envelope: Envelope, task: Task) -> Future[int] | None:
         """Put the result into the result cache in place of the call's state, and return that write. None: it is not worth storing."""
         job = self._order.job
         assert job is not None and self._checkpoint is not None, "only a job's steps are kept"
@@ -264,7 +264,7 @@ class CallRun:
         # A draft that was not needed takes no time. If it were not stored, it would look like one that is lost.
         is_needed = job.draft.lasts or isinstance(task.call, DenoiseAgain)
         seconds = task.seconds + self._spans.seconds(PREPARE, FINISH)
-        written = self._cache.keep(sealed, job) if is_worth_storing(sealed, seconds=seconds, is_needed=is_needed) else None
+        written = self._cache.keep(envelope, job) if is_worth_storing(envelope, seconds=seconds, is_needed=is_needed) else None
         if written is not None and job.draft.lasts:
             await self._beside(written.result)
         self._checkpoint.remove(after=written)

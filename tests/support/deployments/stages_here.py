@@ -16,7 +16,7 @@ from deployments.config.settings import ApiArgs
 from deployments.dispatcher.dispatcher import Dispatcher
 from deployments.jobs.records import Job, NewJob
 from deployments.jobs.work import graph_of, to_text
-from deployments.messages.envelope import Sealed
+from deployments.messages.envelope import Envelope
 from deployments.messages.orders import CachedStep, Order, Published, Report
 from deployments.replica.result_cache import ResultCache
 from deployments.storage.artifacts import file_key
@@ -54,7 +54,7 @@ class Stages:
             raise self.failures.pop(0)
         return "weights"
 
-    async def run(self, order: Order, /, **inputs: Sealed | CachedStep) -> Sealed:
+    async def run(self, order: Order, /, **inputs: Envelope | CachedStep) -> Envelope:
         """Answer a call. When cancelled, tell `act` to stop and wait for it, as a replica waits for its thread."""
         stop = asyncio.Event()
         work = asyncio.create_task(self._work(order.call.stage, order, inputs, stop))
@@ -65,7 +65,7 @@ class Stages:
             await asyncio.gather(work, return_exceptions=True)
             raise
 
-    async def _work(self, stage: str, order: Order, inputs: dict[str, Any], stop: asyncio.Event) -> Sealed:
+    async def _work(self, stage: str, order: Order, inputs: dict[str, Any], stop: asyncio.Event) -> Envelope:
         assert order.job is not None
         for source in inputs.values():
             await asyncio.to_thread(self.cache.fetch, source, order.job)
@@ -75,7 +75,7 @@ class Stages:
             await self.act(order, stop)
         return await self.end(stage, order)
 
-    async def end(self, stage: str, order: Order) -> Sealed:
+    async def end(self, stage: str, order: Order) -> Envelope:
         """Keep or publish the result of a step, and report it."""
         job = order.job
         assert job is not None
@@ -86,7 +86,7 @@ class Stages:
             for name in FILES:
                 await asyncio.to_thread(store.put, file_key(job.publish.prefix, name), name.encode())
             published = Published(job.publish.prefix, {name: (kind, len(name)) for name, kind in FILES.items()}, "frames", FINDINGS)
-        sealed = Sealed.of(published or value, receipts=(made,))
+        sealed = Envelope.of(published or value, receipts=(made,))
         kept = 0 if published else await asyncio.wrap_future(self.cache.keep(sealed, job))
         report = Report(job, order.step, stage, receipt=made, kept_bytes=kept, published=published)
         if self.late_by:

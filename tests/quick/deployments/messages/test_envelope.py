@@ -10,7 +10,7 @@ from torch import Tensor
 from aiprod_components.tensors import PromptEmbeds
 from aiprod_components.values import Video, VideoShape
 from deployments.messages import envelope
-from deployments.messages.envelope import Sealed, merge_receipts
+from deployments.messages.envelope import Envelope, merge_receipts
 from tests.support.receipts import receipt
 
 DTYPES = [torch.float32, torch.bfloat16, torch.float16, torch.uint8, torch.int64, torch.bool]
@@ -25,7 +25,7 @@ class Parcel:
 
 
 def sealed(tensor):
-    return Sealed.of(Parcel(tensor), receipts=())
+    return Envelope.of(Parcel(tensor), receipts=())
 
 
 def sent(value):
@@ -53,8 +53,8 @@ def test_a_tensor_keeps_its_layout_in_memory():
 def test_every_field_of_every_value_arrives():
     embeds = PromptEmbeds(torch.randn(1, 2, 3), torch.ones(1, 2, dtype=torch.bool))
     video = Video(b"mp4", VideoShape(5, 64, 64, 16.0), "digest")
-    assert sent(Sealed.of(video, receipts=()))[0].open() == video
-    opened = sent(Sealed.of(embeds, receipts=()))[0].open()
+    assert sent(Envelope.of(video, receipts=()))[0].open() == video
+    opened = sent(Envelope.of(embeds, receipts=()))[0].open()
     assert torch.equal(opened.embeds, embeds.embeds) and torch.equal(opened.mask, embeds.mask)
     assert opened.negative_embeds is None and opened.negative_mask is None
 
@@ -70,7 +70,7 @@ def test_writing_to_an_opened_value_does_not_change_the_sealed_one():
 
 
 def test_an_envelope_can_be_sent_twice_and_pickled_without_buffers():
-    first, _ = sent(Sealed.of(Parcel(torch.arange(4.0), "note"), receipts=(receipt("draft"),)))
+    first, _ = sent(Envelope.of(Parcel(torch.arange(4.0), "note"), receipts=(receipt("draft"),)))
     again = pickle.loads(pickle.dumps(sent(first)[0]))
     assert torch.equal(again.open().tensor, torch.arange(4.0)) and again.open().note == "note"
     assert (again.receipts, again.sealed_at) == ((receipt("draft"),), first.sealed_at)
@@ -78,7 +78,7 @@ def test_an_envelope_can_be_sent_twice_and_pickled_without_buffers():
 
 def test_receipts_of_shared_ancestors_are_counted_once_and_in_order():
     left, right = (receipt("prompt"), receipt("draft")), (receipt("prompt"), receipt("picture"))
-    merged = merge_receipts(Sealed.of(Parcel(torch.zeros(1)), receipts=steps) for steps in (left, right))
+    merged = merge_receipts(Envelope.of(Parcel(torch.zeros(1)), receipts=steps) for steps in (left, right))
     assert [each["step"] for each in merged] == ["prompt", "draft", "picture"]
 
 

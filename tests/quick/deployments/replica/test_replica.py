@@ -12,7 +12,7 @@ import torch
 from aiprod_components.errors import UnavailableError
 from aiprod_components.plan import Call, Work
 from deployments.config.settings import FamilyArgs
-from deployments.messages.envelope import Sealed
+from deployments.messages.envelope import Envelope
 from deployments.messages.orders import Order
 from deployments.replica.replica import StageReplica
 from tests.support.stage_classes import stand_in
@@ -21,7 +21,7 @@ STEP = 0.05  # seconds
 
 
 @dataclass(frozen=True)
-class Count(Call[Sealed]):
+class Count(Call[Envelope]):
     """Work of so many steps."""
 
     stage = "counter"

@@ -8,7 +8,7 @@ import torch
 
 from aiprod_components.tensors import Latents
 from deployments.jobs.records import Claim
-from deployments.messages.envelope import LARGE_BYTES, Sealed
+from deployments.messages.envelope import LARGE_BYTES, Envelope
 from deployments.messages.orders import CachedStep, ForJob
 from deployments.replica import result_cache
 from deployments.replica import result_cache as module
@@ -20,7 +20,7 @@ from tests.support.receipts import receipt
 def test_another_job_finds_a_result_without_receipts_in_memory_and_in_the_store(tmp_path):
     made, asking = (ForJob(Claim(f"video_{name}", 1, "owner"), f"file://{tmp_path}", "f", "identity", "tenant") for name in "ab")
     cache = ResultCache()
-    written = cache.keep(Sealed.of("an enhanced prompt", receipts=(receipt("enhanced", "prompt_enhancer"),)), made)
+    written = cache.keep(Envelope.of("an enhanced prompt", receipts=(receipt("enhanced", "prompt_enhancer"),)), made)
     assert written.result(timeout=60) > 0
     for place in (cache, ResultCache()):
         found = place.fetch(CachedStep(made.location), asking)
@@ -31,13 +31,13 @@ def test_latents_that_another_replica_has_sampled_anew_are_read_from_their_file(
     job = ForJob(Claim("video_a", 1, "owner"), f"file://{tmp_path}", "f", "identity", "tenant")
     decoder = ResultCache()
     for value in (1.0, 2.0):
-        ResultCache().keep(Sealed.of(Latents(torch.full((1, 1, 1, 1, 1), value)), receipts=()), job).result(timeout=60)
+        ResultCache().keep(Envelope.of(Latents(torch.full((1, 1, 1, 1, 1), value)), receipts=()), job).result(timeout=60)
         assert decoder.fetch(CachedStep(job.location), job).open().video.item() == value
 
 
 def test_a_result_is_reported_once_its_file_is_complete(tmp_path):
     job = ForJob(Claim("video_a", 1, "owner"), f"file://{tmp_path}", "f", "identity", "tenant")
-    assert ResultCache().keep(Sealed.of("a prompt", receipts=()), job).result(timeout=60) == (tmp_path / job.location).stat().st_size
+    assert ResultCache().keep(Envelope.of("a prompt", receipts=()), job).result(timeout=60) == (tmp_path / job.location).stat().st_size
 
 
 def test_a_large_result_is_written_after_it_was_passed_on(tmp_path, monkeypatch):
@@ -45,7 +45,7 @@ def test_a_large_result_is_written_after_it_was_passed_on(tmp_path, monkeypatch)
     monkeypatch.setattr(module, "to_bytes", lambda sealed: (begun.set_result(time.monotonic()), write(sealed))[1])
     cache, job = ResultCache(), ForJob(Claim("video_a", 1, "owner"), f"file://{tmp_path}", "f", "identity", "tenant")
     asked = time.monotonic()
-    cache.keep(Sealed.of("a prompt" * LARGE_BYTES, receipts=()), job)
+    cache.keep(Envelope.of("a prompt" * LARGE_BYTES, receipts=()), job)
     assert begun.result(timeout=60) - asked >= module.WRITE_DELAY_SECONDS
 
 
@@ -56,7 +56,7 @@ def test_files_do_not_pile_up_before_a_slow_store(tmp_path, monkeypatch):
     written = []
     monkeypatch.setattr(result_cache, "MAX_UNWRITTEN_BYTES", 1)
     monkeypatch.setattr(ArtifactStore, "put", lambda self, key, data, **_: answering.wait(60) and written.append((key, data)))
-    results = [cache.keep(Sealed.of("a prompt", receipts=()), job) for _ in range(2)]
+    results = [cache.keep(Envelope.of("a prompt", receipts=()), job) for _ in range(2)]
     cache.put_later(job.artifacts, "preview", bytes)
     cache.put_later(job.artifacts, "state", lambda: b"old")
     newest = cache.put_later(job.artifacts, "state", lambda: b"new")

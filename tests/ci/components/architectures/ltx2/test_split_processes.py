@@ -12,7 +12,7 @@ from aiprod_components.pipelines import parse_request
 from aiprod_components.tensors import AudioLatents, Latents, PromptEmbeds, Waveform
 from aiprod_components.values import InputImage
 from deployments.config.settings import FamilyArgs
-from deployments.messages.envelope import Sealed
+from deployments.messages.envelope import Envelope
 from deployments.messages.step_file import KINDS, from_bytes, to_bytes
 from testbed.references.ltx2_two_stages import TwoStages
 from tests.support.components.architectures.ltx2.fixtures import FolderOf
@@ -51,7 +51,7 @@ def test_stages_in_processes_of_their_own_make_what_one_pipeline_makes_and_load_
     )
     family: Any = args.make()
     plan = parse_request(REQUEST, family=family).plan(family)
-    results: dict[str, Sealed] = {}
+    results: dict[str, Envelope] = {}
     with stage_processes(args, tuple(NETWORKS)) as processes:
         for step in plan.steps:
             made, parcel = processes.run(step.call, {name: results[name] for name in step.inputs})
@@ -91,7 +91,7 @@ OPTIONAL_FIELDS: dict[str, Any] = {
 @pytest.mark.parametrize("case", OPTIONAL_FIELDS)
 def test_every_field_that_audio_needs_survives_both_ways(case: str) -> None:
     value = OPTIONAL_FIELDS[case]
-    sent = Parcel.of(Sealed.of(value, receipts=())).open()
+    sent = Parcel.of(Envelope.of(value, receipts=())).open()
     for arrived in (sent.open(), from_bytes(to_bytes(sent)).open()):
         for name, before in vars(value).items():
             after = getattr(arrived, name)

@@ -1,13 +1,13 @@
 """Observe and store the steps of a denoiser."""
 
-from deployments.messages.envelope import Sealed
+from deployments.messages.envelope import Envelope
 from deployments.messages.step_file import from_bytes, to_bytes
 
 ROUNDING = 1e-4  # of float32, where a batch sums in another order; the steps amplify it
 
 
 def stored(kept):
-    return from_bytes(to_bytes(Sealed.of(kept, receipts=()))).open()
+    return from_bytes(to_bytes(Envelope.of(kept, receipts=()))).open()
 
 
 def passes_through(denoiser):

@@ -15,7 +15,7 @@ from aiprod_components.local import NoProgress
 from aiprod_components.plan import Call, fill
 from aiprod_components.stages import make_stage
 from deployments.config.settings import FamilyArgs
-from deployments.messages.envelope import Sealed
+from deployments.messages.envelope import Envelope
 from tests.support.components.architectures.ltx2.rank_processes import NETWORKS
 from tests.support.forked import forked_after
 
@@ -46,7 +46,7 @@ class StageProcesses:
     def __init__(self, pools: Mapping[str, ProcessPoolExecutor]) -> None:
         self._pools = pools
 
-    def run(self, call: Call[Any], inputs: Mapping[str, Sealed]) -> tuple[Sealed, Parcel]:
+    def run(self, call: Call[Any], inputs: Mapping[str, Envelope]) -> tuple[Envelope, Parcel]:
         """The stage's answer, and the parcel that it came in."""
         parcel: Parcel = self._pools[call.stage].submit(_run, Parcel.of((call, dict(inputs)))).result()
         return parcel.open(), parcel
@@ -87,7 +87,7 @@ def _begin(args: dict[str, Any], stage: str) -> None:
 def _run(order: Parcel) -> Parcel:
     call, inputs = order.open()
     value = STAGE[0].run(fill(call, {name: sealed.open() for name, sealed in inputs.items()}), NoProgress())
-    return Parcel.of(Sealed.of(value, receipts=()))
+    return Parcel.of(Envelope.of(value, receipts=()))
 
 
 def _loaded() -> list[str]:

@@ -7,7 +7,7 @@ from aiprod_components.local import LocalStages, best_device, run_plan
 from aiprod_components.pipelines import parse_request
 from aiprod_components.stages import stages_of
 from deployments.config.settings import FamilyArgs
-from deployments.messages.envelope import Sealed
+from deployments.messages.envelope import Envelope
 from deployments.messages.orders import Order
 from deployments.replica.replica import StageReplica
 from tests.support.components.architectures.diffusers.fixtures import FolderOf
@@ -22,7 +22,7 @@ def test_replicas_make_the_frames_of_one_process(folder_of: FolderOf) -> None:
 
     async def run() -> Any:
         replicas = {stage: StageReplica(args, stage) for stage in stages_of(family)}
-        results: dict[str, Sealed] = {}
+        results: dict[str, Envelope] = {}
         for step in plan.steps:
             inputs = {name: results[name] for name in step.inputs}
             results[step.name] = await replicas[step.call.stage].run(Order(step.name, step.call), **inputs)
