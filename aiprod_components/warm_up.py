@@ -32,8 +32,10 @@ def warm_up(family: Family, name: str, stage: Any, *, device: torch.device) -> N
     if that fits in memory.
     """
     compiles = name in SAMPLING_STAGES and getattr(family.options, "compile", False)
-    # A dummy call needs an `outline` (a form without weights), which remote models and those on the generic path lack.
-    if (device.type == "cpu" and not compiles) or family.architecture.outline is None:
+    if device.type == "cpu" and not compiles:  # a CPU has no kernels to load
+        return
+    # The dummy call's inputs are shaped by a copy of the model without weights. Remote models and untuned pipelines have none.
+    if family.architecture.outline is None:
         return
     if name in family.plugins.stage_names:  # we know no request that a plugin accepts; its class can warm itself up
         return

@@ -54,9 +54,13 @@ class StageNetwork:
 
 
 def networks_in(family: Family, stage: str) -> list[StageNetwork]:
-    """Return the networks that a stage loads. If the model's folder is missing, return only the required one."""
-    names = () if stage in family.missing_weights else family.networks_of(stage)
-    return [StageNetwork(family, stage, name) for name in list(filter(family.has, names)) or names[:1]]
+    """Return the networks that a stage loads."""
+    if stage in family.missing_weights:  # the model comes without this stage
+        return []
+    names = family.networks_of(stage)  # the first is required, and the others are optional
+    on_disk = [name for name in names if family.has(name)]
+    # None is on disk while the model's folder is missing. Then only the required one is assumed.
+    return [StageNetwork(family, stage, name) for name in on_disk or names[:1]]
 
 
 def weight_bytes(family: Family, stage: str) -> int:

@@ -46,22 +46,22 @@ class BlockRunner:
 
     Call `choose_rows`, compute the remaining blocks for the rows that it returns, and call `finish`.
 
-    - `computed`: the residuals of each row's last full pass, or None. `finish` updates them for the rows that did not skip.
+    - `residuals`: the residuals of each row's last full pass, or None. `finish` updates them for the rows that did not skip.
       A row may take several entries of the tensors' batch dimension, but all rows take equally many.
     - `threshold`: the value of the option `cache`. A row skips if the relative change of its first block's residual is
       below this value. With 0, nothing is compared, and each row that has residuals skips, as MagCache needs.
-    - `remembers`: whether a later step needs this pass's residuals.
+    - `caches_residuals`: whether a later step needs this pass's residuals.
     - `shards`: set if the blocks see only this rank's tokens. The residuals are stored for all tokens, so that a request
       can resume on other ranks.
     """
 
     def __init__(
-        self, computed: Sequence[BlockResiduals | None], *, threshold: float, remembers: bool, shards: TokenShards | None = None
+        self, residuals: Sequence[BlockResiduals | None], *, threshold: float, caches_residuals: bool, shards: TokenShards | None = None
     ) -> None:
-        self.computed = list(computed)
+        self.residuals = list(residuals)
         self.threshold = threshold
-        self.is_skipped = not threshold and all(computed)  # all rows skip, so no block needs to run
-        self.is_inactive = not (threshold or remembers or any(computed))  # nothing is skipped or stored
+        self.is_skipped = not threshold and all(residuals)  # all rows skip, so no block needs to run
+        self.is_inactive = not (threshold or caches_residuals or any(residuals))  # nothing is skipped or stored
         self._shards = shards
 
     def choose_rows(self, entered: Streams, start: Streams, *, together: bool = True) -> list[int]:
@@ -69,7 +69,7 @@ class BlockRunner:
 
         `entered` is the first block's input and `start` its output. Without a threshold no block has run yet, so both are equal.
         """
-        count = len(self.computed)
+        count = len(self.residuals)
         self._start = start
         self._first_block_residuals = _differences(start, entered, count) if self.threshold else [()] * count
         skipping = self._skipping_rows()
@@ -84,14 +84,14 @@ class BlockRunner:
             return made
         rows = self._rows
         start = self._start
-        is_full = len(rows) == len(self.computed)
+        is_full = len(rows) == len(self.residuals)
         if rows:
             added = _differences(made, start if is_full else tuple(stream[rows] for stream in start), len(rows))
             for row, own in zip(rows, added, strict=True):
-                self.computed[row] = BlockResiduals(self._first_block_residuals[row], self._gathered(own))
+                self.residuals[row] = BlockResiduals(self._first_block_residuals[row], self._gathered(own))
         if is_full:
             return made
-        by_stream = zip(*(self._own_shard(each.other_blocks) for each in self.computed if each), strict=True)
+        by_stream = zip(*(self._own_shard(each.other_blocks) for each in self.residuals if each), strict=True)
         streams = tuple(x + (parts[0] if len(parts) == 1 else torch.cat(parts)) for x, parts in zip(start, by_stream, strict=True))
         for stream, exact in zip(streams, made if rows else (), strict=False):
             stream[rows] = exact  # taking the difference and adding it again would round
@@ -99,7 +99,7 @@ class BlockRunner:
 
     def _skipping_rows(self) -> list[int]:
         """Return the rows whose last full pass may replace this one. With a threshold, this waits for the device once."""
-        known = {row: each for row, each in enumerate(self.computed) if each}
+        known = {row: each for row, each in enumerate(self.residuals) if each}
         if not known or not self.threshold:
             return list(known)
         distances = [

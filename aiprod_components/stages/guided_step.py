@@ -25,7 +25,7 @@ class RowPrediction(NamedTuple):
 
     pictures: Tensor | None  # the velocity of the video
     sound: Tensor | None  # the velocity of the audio
-    computed: BlockResiduals | None = None  # the blocks' residuals, if step skipping caches them
+    residuals: BlockResiduals | None = None  # the blocks' residuals, if step skipping caches them
 
 
 class StreamStep:
@@ -118,7 +118,7 @@ class GuidedStep(ABC):
 
     def answer(self, predicted: Mapping[Pass, RowPrediction]) -> None:
         """Take a prediction for each pass, and continue to the next question or the end of the step."""
-        self.block_cache |= {kind: each.computed for kind, each in predicted.items() if each.computed}
+        self.block_cache |= {kind: each.residuals for kind, each in predicted.items() if each.residuals}
         if not self._is_cached:
             self.block_cache = {kind: self.block_cache[kind] for kind in predicted if self.stores_residual(kind)}
         images, audio, _ = zip(*predicted.values(), strict=True)

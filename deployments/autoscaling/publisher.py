@@ -16,7 +16,7 @@ from deployments.scheduling.policy import family_of
 MAX_JOBS_PER_QUERY = 200
 # A batch of jobs should finish within this fraction of the time to its deadline. The rest covers wrong estimates.
 DEADLINE_FRACTION = 0.9
-NO_HOSTS: Mapping[str, str] = {}  # the default for `publish`: no stage runs in a shared process
+NO_SHARED_APPS: Mapping[str, str] = {}  # the default for `publish`: no stage runs in a shared process
 
 
 class LiveWorkPublisher:
@@ -33,10 +33,10 @@ class LiveWorkPublisher:
         self._rates = Rates()  # the stages' speeds, learnt from completed jobs
         self._learned_at = 0.0  # when the last of those jobs completed
 
-    def publish(self, hosts: Mapping[str, str] = NO_HOSTS) -> None:
+    def publish(self, shared_apps: Mapping[str, str] = NO_SHARED_APPS) -> None:
         """Update the records. This method blocks, so call it in a thread.
 
-        `hosts` lists the stages that run in a shared process. It maps FAMILY.STAGE to the name of the Serve
+        `shared_apps` lists the stages that run in a shared process. It maps FAMILY.STAGE to the name of the Serve
         application of that process.
 
         An application gets no record until one of its families has completed a job, since the stages' speeds
@@ -46,14 +46,14 @@ class LiveWorkPublisher:
         work_by_family = self._live_work()
         # Find the families whose stages each application runs. A family's own application has the family's name.
         families_by_application = {family: {family} for family in self._families}
-        for stage_id, shared_application in hosts.items():
+        for stage_id, shared_application in shared_apps.items():
             families_by_application.setdefault(shared_application, set()).add(family_of(stage_id))
         for application, families in families_by_application.items():
             if any(map(self._rates.has_timings, families)):
                 # A job group holds jobs that still need the same stages. Its seconds are listed by stage,
                 # and are regrouped by deployment here, since deployments are what Serve scales.
                 job_groups = [
-                    job_group._replace(seconds=_by_deployment(job_group.seconds, family, hosts, application))
+                    job_group._replace(seconds=_by_deployment(job_group.seconds, family, shared_apps, application))
                     for family in sorted(families)
                     for job_group in work_by_family.get(family, ())
                 ]
@@ -90,13 +90,13 @@ class LiveWorkPublisher:
 def _by_deployment(
     seconds: Mapping[str, float],
     family: str,
-    hosts: Mapping[str, str],
+    shared_apps: Mapping[str, str],
     reader: str,
 ) -> dict[str, float]:
     """Add up the seconds of a family's stages by deployment, for the application `reader`."""
     found = defaultdict[str, float](float)
     for stage, spent in seconds.items():
-        host = hosts.get(f"{family}.{stage}")
+        host = shared_apps.get(f"{family}.{stage}")
         application = host or family
         name = SHARED if host else stage
         found[name if application == reader else f"{application}.{name}"] += spent

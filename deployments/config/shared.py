@@ -69,13 +69,13 @@ def coverage_errors(
             option = f"{name}.args.families.{names.index(family.name)}"
             way_out = f"name them in {family.name}.args.shared_stages, or leave them out here"
             yield mistake(option, f"is {family.name}, which is an application with {twice} too; {way_out}")
-    hosts = {stage: [name for name, stages in shared.items() if stage in stages] for stage in stages_of(family)}
-    lacking = ", ".join(stage for stage, names in hosts.items() if not names and stage not in own)
+    shared_apps = {stage: [name for name, stages in shared.items() if stage in stages] for stage in stages_of(family)}
+    lacking = ", ".join(stage for stage, names in shared_apps.items() if not names and stage not in own)
     if lacking and pooled is not None:
         way_out = "add the family to a shared process with these stages, or remove them here"
         yield mistake(f"{family.name}.args.shared_stages", f"has {lacking}, which nothing serves; {way_out}")
     elif lacking:
         yield mistake(f"{next(iter(shared))}.args.stages", f"lacks {lacking} of {family.name}; add them here, or to another shared process")
-    for stage, names in hosts.items():
+    for stage, names in shared_apps.items():
         if len(names) > 1:
             yield mistake_in(f"{names[1]}.args", f"{stage} of {family.name} is in {names[0]} too; leave it out of `stages` in one of them")

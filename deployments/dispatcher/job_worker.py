@@ -84,10 +84,10 @@ class JobWorker:
         self._weights = {name: KnownWeights(name, stages_of(family), cluster) for name, family in families.items()}
         # Limits how many calls of batch jobs each stage gets at once, so that interactive jobs find the stage free.
         # A `stage_id` is "FAMILY.STAGE". `stages.now` is the latest known state of the stages: `spare` has each stage's
-        # limit, and `hosts` names the process of each stage that shares one.
+        # limit, and `shared_apps` names the process of each stage that shares one.
         self._gates = BatchGates(
             lambda stage_id: stages.now.spare.get(stage_id, 1),
-            host_of=lambda stage_id: stages.now.hosts.get(stage_id),  # noqa: PLW0108 - `now` changes
+            shared_app_of=lambda stage_id: stages.now.shared_apps.get(stage_id),  # noqa: PLW0108 - `now` changes
         )
         # Batch jobs and interactive jobs each have their own memory budget for uploads, because a batch job holds its
         # uploads while it waits behind interactive jobs. Uploads of up to `small_bytes` are never refused.

@@ -33,7 +33,7 @@ class StageAvailability:
     families     the families with at least one stage that is not missing
     is_draining  whether an operator has told the dispatchers to claim no more jobs
     spare        for each stage: the max number of concurrent calls that this dispatcher may send for batch jobs
-    hosts        for each stage that shares a process with other stages: the Serve application of that process
+    shared_apps  for each stage that shares a process with other stages: the Serve application of that process
     """
 
     absent: Mapping[str, str] = field(default_factory=dict[str, str])
@@ -42,7 +42,7 @@ class StageAvailability:
     families: tuple[str, ...] = ()
     is_draining: bool = False
     spare: Mapping[str, int] = field(default_factory=dict[str, int])
-    hosts: Mapping[str, str] = field(default_factory=dict[str, str])
+    shared_apps: Mapping[str, str] = field(default_factory=dict[str, str])
 
 
 class KnownStages:
@@ -53,7 +53,7 @@ class KnownStages:
         self._query = CachedHeadQuery(self._query_availability, unknown=StageAvailability())
         self._stages = {name: stages_of(family) for name, family in families.items()}
         self._handles: dict[str, dict[str, DeploymentHandle]] = {}
-        # By family: the value of `StageAvailability.hosts` when the handles were looked up. A change requires new handles.
+        # By family: the value of `StageAvailability.shared_apps` when the handles were looked up. A change requires new handles.
         self._hosts: dict[str, dict[str, str]] = {}
         self._started: set[str] = set()  # the stages that have been seen serving
 
@@ -80,13 +80,13 @@ class KnownStages:
     def _query_availability(self) -> StageAvailability:
         survey = self._cluster.survey()
         for family in self._stages.keys() & survey.applications.keys():
-            hosts = survey.hosts_of(family, self._stages[family])
-            if hosts != self._hosts.get(family):  # it is new, or was deployed in another form
+            shared_apps = survey.hosts_of(family, self._stages[family])
+            if shared_apps != self._hosts.get(family):  # it is new, or was deployed in another form
                 self._handles.pop(family, None)
                 self._hosts.pop(family, None)
                 with suppress(UnavailableError):  # its application is still being built
-                    self._handles[family] = self._cluster.find_stages(family, stages=self._stages[family], hosts=hosts)
-                    self._hosts[family] = hosts
+                    self._handles[family] = self._cluster.find_stages(family, stages=self._stages[family], shared_apps=shared_apps)
+                    self._hosts[family] = shared_apps
         stage_ids = {f"{family}.{stage}": family for family, stages in self._stages.items() for stage in stages}
         there = {stage_id for stage_id in survey.serving | survey.loading if stage_ids.get(stage_id) in self._handles}
         self._started |= there & survey.serving
@@ -101,7 +101,7 @@ class KnownStages:
             families=tuple(sorted({stage_ids[stage_id] for stage_id in usable})),
             is_draining=self._cluster.is_draining(),
             spare={stage_id: _spare(stage_id, survey) for stage_id in (*stage_ids, f"{API}.{MODERATOR}")},
-            hosts=survey.hosts,
+            shared_apps=survey.shared_apps,
         )
 
 

@@ -105,8 +105,8 @@ class Maintenance:
         """Publish the pending work for autoscaling."""
         if not self.is_draining:  # else the work in the table is another cluster's, and no reason to start replicas here
             began = time.monotonic()
-            hosts = self._stages.now.hosts
-            await asyncio.get_running_loop().run_in_executor(self._publishing, self._publisher.publish, hosts)
+            shared_apps = self._stages.now.shared_apps
+            await asyncio.get_running_loop().run_in_executor(self._publishing, self._publisher.publish, shared_apps)
             # It reads the whole queue, so a long one is read less often.
             pause = min(PUBLISHING_PAUSE_FACTOR * (time.monotonic() - began), MAX_PUBLISHING_PAUSE_SECONDS)
             await asyncio.sleep(pause - PUBLISHING_SECONDS)

@@ -38,12 +38,12 @@ class Cluster:
         """Count machines by their address. One machine can run several Ray nodes, one for each pool of its GPUs."""
         return len({node["NodeManagerAddress"] for node in ray.nodes() if node["Alive"]})
 
-    def find_stages(self, family: str, *, stages: Iterable[str], hosts: Mapping[str, str]) -> dict[str, DeploymentHandle]:
+    def find_stages(self, family: str, *, stages: Iterable[str], shared_apps: Mapping[str, str]) -> dict[str, DeploymentHandle]:
         """Return handles to a family's stages.
 
-        Some stages share a process with others. `hosts` maps each such stage to the Serve application of that process.
+        Some stages share a process with others. `shared_apps` maps each such stage to the Serve application of that process.
         """
-        return find_stages(family, stages=stages, hosts=hosts)
+        return find_stages(family, stages=stages, shared_apps=shared_apps)
 
     def peer(self, name: str) -> PeerDeployment:
         """Start to look up a deployment of the API, such as the dispatcher, in the background."""

@@ -33,7 +33,7 @@ class Survey:
     unplaced      for each deployment with replicas that Ray cannot schedule on a node: the reason
     serving       the deployments that have a replica, or are scaled to zero and start one for a call
     loading       the deployments that do not serve yet, but whose first replica is starting
-    hosts         for each stage that runs in a shared process: the application that "hosts" this process
+    shared_apps   for each stage that runs in a shared process: the Serve application of that process
     accepted      each deployment's `max_ongoing_requests`: how many calls one replica accepts
     """
 
@@ -43,17 +43,17 @@ class Survey:
     serving: frozenset[str] = frozenset()
     loading: frozenset[str] = frozenset()
     weakened: frozenset[str] = frozenset()
-    hosts: Mapping[str, str] = field(default_factory=dict[str, str])
+    shared_apps: Mapping[str, str] = field(default_factory=dict[str, str])
     accepted: Mapping[str, int] = field(default_factory=dict[str, int])
 
     def deployment_of(self, stage_id: str) -> str:
         """Return the deployment that serves a FAMILY.STAGE."""
-        return f"{self.hosts[stage_id]}.{SHARED}" if stage_id in self.hosts else stage_id
+        return f"{self.shared_apps[stage_id]}.{SHARED}" if stage_id in self.shared_apps else stage_id
 
     def hosts_of(self, family: str, stages: Iterable[str]) -> dict[str, str]:
         """Return the application of each of these stages that is in a shared process."""
-        hosts = {stage: self.hosts.get(f"{family}.{stage}") for stage in stages}
-        return {stage: host for stage, host in hosts.items() if host}
+        shared_apps = {stage: self.shared_apps.get(f"{family}.{stage}") for stage in stages}
+        return {stage: host for stage, host in shared_apps.items() if host}
 
     def why_unplaced(self, stage_id: str) -> str | None:
         """Return why a stage's replicas have no node, or None."""
@@ -70,8 +70,8 @@ def build_survey(applications: Mapping[str, Any], nodes: Sequence[Mapping[str, A
     """Read applications as Serve describes them, and nodes as Ray does."""
     deployments = {f"{name}.{each}": details for name, app in applications.items() for each, details in app["deployments"].items()}
     reasons = dict(find_unplaced(applications, nodes, now=now))
-    hosts = _hosts(applications)
-    shared = {stage_id: f"{host}.{SHARED}" for stage_id, host in hosts.items()}  # the deployment of each stage in a shared process
+    shared_apps = _hosts(applications)
+    shared = {stage_id: f"{host}.{SHARED}" for stage_id, host in shared_apps.items()}  # the deployment of each stage in a shared process
     shared = {stage_id: name for stage_id, name in shared.items() if name in deployments}
     deployments |= {stage_id: deployments[name] for stage_id, name in shared.items()}
     nodeless = {stage_id for stage_id in deployments if shared.get(stage_id, stage_id) in reasons}
@@ -87,7 +87,7 @@ def build_survey(applications: Mapping[str, Any], nodes: Sequence[Mapping[str, A
     # A family gets the worst status among the applications that run its stages. `parts` pairs each name with such
     # an application, and is sorted so that the worst comes last and wins in the dict.
     parts = [(name, name) for name, state in states.items() if state != "DELETING"]
-    parts += [(family_of(stage_id), host) for stage_id, host in hosts.items()]
+    parts += [(family_of(stage_id), host) for stage_id, host in shared_apps.items()]
     parts.sort(key=lambda part: (states[part[1]] != "RUNNING", part[1] not in weakened))
     worst = {name: name for name in states} | dict(parts)
     return Survey(
@@ -97,7 +97,7 @@ def build_survey(applications: Mapping[str, Any], nodes: Sequence[Mapping[str, A
         unplaced=reasons,
         serving=frozenset(serving),
         loading=frozenset(deployments.keys() - serving - failing - nodeless),
-        hosts=hosts,
+        shared_apps=shared_apps,
         accepted={name: details["deployment_config"].get("max_ongoing_requests", 1) for name, details in deployments.items()},
     )
 

@@ -20,22 +20,22 @@ class BatchGates:
     """Holds one gate (a fair semaphore) for each stage.
 
     `size_of(stage_id)` returns how many batch calls the stage may have at once.
-    `host_of(stage_id)` returns the name of the shared process that runs the stage, or None if the stage has its own replicas.
+    `shared_app_of(stage_id)` returns the name of the shared process that runs the stage, or None if the stage has its own replicas.
     The stages of one shared process have the same replicas, so they share one gate.
     """
 
     def __init__(
         self,
         size_of: Callable[[str], int],
-        host_of: Callable[[str], str | None] = lambda stage_id: None,
+        shared_app_of: Callable[[str], str | None] = lambda stage_id: None,
     ) -> None:
-        self._host_of = host_of
+        self._shared_app_of = shared_app_of
         self._size_of = size_of
         self._gates = defaultdict[str, Gate](lambda: Gate(0))  # a new gate has no slots until `enter` resizes it
 
     async def enter(self, priority: JobPriority, stage_id: str, cost: float) -> Callable[[], None]:
         """Wait until a call may be sent. Return the function to call when it has ended."""
-        gate = self._gates[self._host_of(stage_id) or stage_id]
+        gate = self._gates[self._shared_app_of(stage_id) or stage_id]
         gate.resize(self._size_of(stage_id))
         resizing = asyncio.create_task(self._resize_periodically(gate, stage_id))
         try:

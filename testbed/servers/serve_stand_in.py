@@ -32,7 +32,7 @@ from deployments.service.parsing.request_reader import RequestReader
 from testbed.servers.api import READER, Api, make_api
 from testbed.servers.serve_calls import Deployment, Process, Request
 
-HOST = "shared"  # the application of the shared process
+SHARED_APP = "shared"  # the application of the shared process
 
 
 class ServeStandIn(Cluster):
@@ -65,7 +65,7 @@ class ServeStandIn(Cluster):
 
     def share(self, family: str, stages: Iterable[str]) -> Deployment:
         """Put stages of a family into the deployment of the shared process, and return that."""
-        shared = self.deployment(HOST, SHARED)
+        shared = self.deployment(SHARED_APP, SHARED)
         self.deployments |= {f"{family}.{stage}": shared for stage in stages}
         return shared
 
@@ -122,7 +122,7 @@ class ServeStandIn(Cluster):
             replicas=replicas,
             serving=frozenset(replicas),
             loading=frozenset(placed.keys() - replicas.keys()),
-            hosts={key: HOST for key, each in deployments.items() if each.name == SHARED and key != f"{HOST}.{SHARED}"},
+            shared_apps={key: SHARED_APP for key, each in deployments.items() if each.name == SHARED and key != f"{SHARED_APP}.{SHARED}"},
             accepted={key: each.ongoing for key, each in deployments.items()},
         )
 
@@ -137,7 +137,7 @@ class ServeStandIn(Cluster):
     def count_machines(self) -> int:
         return 1
 
-    def find_stages(self, family: str, *, stages: Iterable[str], hosts: Mapping[str, str]) -> dict[str, Any]:
+    def find_stages(self, family: str, *, stages: Iterable[str], shared_apps: Mapping[str, str]) -> dict[str, Any]:
         return {stage: self.deployment(family, stage) for stage in stages}
 
     def peer(self, name: str) -> Any:

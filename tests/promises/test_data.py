@@ -15,7 +15,7 @@ from sqlalchemy import Engine, event
 
 from aiprod.cli.serving.local_server import free_port, running_server
 from aiprod_client import Client
-from aiprod_components.architectures.remote.made_video import read_made_video
+from aiprod_components.architectures.remote.remote_video import read_remote_video
 from aiprod_components.values import VideoShape
 from deployments.config.settings import ApiArgs
 from testbed.servers.api import Api, make_api
@@ -210,5 +210,5 @@ def test_a_server_makes_the_videos_that_the_killed_one_had_begun(folder: Path, a
     ):
         for video_id in unfinished(answers):
             client.download(client.wait(video_id, timeout=2 * TIMEOUT), tmp_path / f"{video_id}.mp4")
-    made = [read_made_video(file.read_bytes(), name="miniature").shape for file in tmp_path.glob("*.mp4")]
+    made = [read_remote_video(file.read_bytes(), name="miniature").shape for file in tmp_path.glob("*.mp4")]
     assert made == [VideoShape(33, 128, 128, 16.0)] * 2

@@ -119,8 +119,8 @@ class FlowStage(PreparesSampling):
         def loras_of(numbers: Sequence[int]) -> AbstractContextManager[None]:
             return self._loras.beside([[use for use in rows[number].loras if use not in fused] for number in numbers])
 
-        remembers = any(row.remembers for row in rows)
-        runner = BlockRunner([row.computed for row in rows], threshold=self._family.options.cache, remembers=remembers)
+        caches_residuals = any(row.caches_residuals for row in rows)
+        runner = BlockRunner([row.residuals for row in rows], threshold=self._family.options.cache, caches_residuals=caches_residuals)
         if not runner.is_inactive:
             return self._network.predict_cached(rows, runner, video=video, loras_of=loras_of)
         with loras_of(range(len(rows))):

@@ -51,10 +51,10 @@ class Row(NamedTuple):
     loras: tuple[LoraUse, ...] = ()
     # The residuals: what the blocks added to the tokens when this guidance pass was last computed. Reusing them skips the blocks.
     # If the model's option `cache` is on, `stages/block_cache.py` decides whether to reuse the residuals.
-    # If that option is off, `computed` is None unless the request skips this pass in this sampler step.
-    computed: BlockResiduals | None = None
+    # If that option is off, `residuals` is None unless the request skips this pass in this sampler step.
+    residuals: BlockResiduals | None = None
     group: int = 1  # how many consecutive video tokens share a noise level
-    remembers: bool = False  # whether to store this pass's residuals, because the next sampler step skips the pass and reuses them
+    caches_residuals: bool = False  # whether to store this pass's residuals, because the next sampler step skips the pass and reuses them
 
 
 class FlowNetwork:
@@ -105,7 +105,7 @@ class FlowNetwork:
             velocities = [network.end(x, own) for (network, _), x, own in zip(parts, streams, shared, strict=True)]
         clips = [None] * len(rows) if images is None else _clips(velocities[0], images.grid)
         audios = [None] * len(rows) if audio is None else _audios(velocities[-1])
-        return [RowPrediction(*each) for each in zip(clips, audios, runner.computed, strict=True)]
+        return [RowPrediction(*each) for each in zip(clips, audios, runner.residuals, strict=True)]
 
     def _first_block(self, rows: Sequence[Row], entered: Streams, shared: Sequence[BlockInputs]) -> Streams:
         """Apply the first block to the video and audio of these rows."""

@@ -63,9 +63,9 @@ class RunningStep(GuidedStep):
                 skipped_blocks=state.sampling.guidance.stg_blocks if kind == "perturbed" else (),  # for skip guidance (STG)
                 has_cross_attention=kind != "isolated",  # an isolated pass predicts video and audio separately
                 loras=state.loras,
-                computed=self.reusable_residuals(kind),
+                residuals=self.reusable_residuals(kind),
                 group=state.group,
-                remembers=self.stores_residual(kind),
+                caches_residuals=self.stores_residual(kind),
             )
             for kind in self.passes
         ]

@@ -141,10 +141,11 @@ class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
         values = checkpoint.open(self._device)
         asked = dict(values.pop("asked", ()))
         passes = [
-            PassRequest(name, number, args, kwargs, state.call.loras, remembers=True) for (name, number), (args, kwargs) in asked.items()
+            PassRequest(name, number, args, kwargs, state.call.loras, caches_residuals=True)
+            for (name, number), (args, kwargs) in asked.items()
         ]
         predicted = self._predict(passes)
-        cached = {pass_key: each.computed for pass_key, each in zip(asked, predicted, strict=True) if each.computed is not None}
+        cached = {pass_key: each.residuals for pass_key, each in zip(asked, predicted, strict=True) if each.residuals is not None}
         return replace(state, **values, cached=cached, pass_inputs=asked)
 
     def preview(self, before: LoopState, after: LoopState) -> UInt8[Tensor, "T h w 3"] | None:
@@ -184,7 +185,7 @@ def _predict_together(asked: Mapping[int, list[PassRequest]], predict: Predict) 
     """
     groups: dict[Hashable, list[int]] = {}
     for number, passes in asked.items():
-        groups.setdefault(tuple((each.transformer, each.computed is None) for each in passes), []).append(number)
+        groups.setdefault(tuple((each.transformer, each.residuals is None) for each in passes), []).append(number)
     answers: dict[int, Predict] = {}
     for numbers in groups.values():
         passes = [each for number in numbers for each in asked[number]]

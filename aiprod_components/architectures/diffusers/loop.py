@@ -98,8 +98,8 @@ class LoopState:
         kind = GUIDANCE_PASSES[asked.number]
         return replace(
             asked,
-            computed=asked.computed if skips.is_skipped(self.taken, kind) else None,
-            remembers=skips.stores_residual(self.taken, kind),
+            residuals=asked.residuals if skips.is_skipped(self.taken, kind) else None,
+            caches_residuals=skips.stores_residual(self.taken, kind),
         )
 
     def guidance_at(self, step: int) -> StepGuidance:
@@ -246,10 +246,12 @@ class _Step:
         asked = [state.ask(pass_key, arguments) for pass_key, arguments in passes.items()]
         for pass_key, each, made in zip(passes, asked, self._predict(asked), strict=True):
             is_planned = state.call.schedule.skips is not None
-            predicted = Predicted(made.sample, (each.computed or made.computed) if each.remembers else None) if is_planned else made
+            predicted = (
+                Predicted(made.sample, (each.residuals or made.residuals) if each.caches_residuals else None) if is_planned else made
+            )
             self._predicted[pass_key] = predicted
-            if predicted.computed is not None:
-                is_known = predicted.computed is state.cached.get(pass_key)
+            if predicted.residuals is not None:
+                is_known = predicted.residuals is state.cached.get(pass_key)
                 self._pass_inputs[pass_key] = state.pass_inputs[pass_key] if is_known else _copied(*passes[pass_key])
 
     def advance(self, scheduler: Any, step: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
@@ -280,7 +282,7 @@ class _Step:
             end=steps if state.call.high_steps is None else state.end,
             carried=carried,
             predicted_clean=_predict_clean(scheduler, signature(step).bind(*args, **kwargs).arguments, stepped, step=state.taken),
-            cached={pass_key: each.computed for pass_key, each in self._predicted.items() if each.computed is not None},
+            cached={pass_key: each.residuals for pass_key, each in self._predicted.items() if each.residuals is not None},
             pass_inputs=self._pass_inputs,
         )
         return stepped if taken == steps else stop()

@@ -45,9 +45,9 @@ class PassRequest:
     `number` is the index of this pass within its step.
 
     A pass can skip the transformer's blocks, and reuse their residual (what they added to the hidden states).
-    `computed` is the residual that the same pass had in an earlier step. With the model's option `cache`, the
+    `residuals` is the residual that the same pass had in an earlier step. With the model's option `cache`, the
     pass computes the first block, and then decides whether to skip the others. Without that option, a pass that
-    has `computed` always skips the blocks. If `remembers` is true, the pass returns its own residual too, for
+    has `residuals` always skips the blocks. If `caches_residuals` is true, the pass returns its own residual too, for
     a later step to reuse.
     """
 
@@ -56,8 +56,8 @@ class PassRequest:
     args: tuple[Any, ...]
     kwargs: Mapping[str, Any]
     loras: tuple[LoraUse, ...]
-    computed: BlockResiduals | None = None
-    remembers: bool = False
+    residuals: BlockResiduals | None = None
+    caches_residuals: bool = False
 
     @property
     def rows(self) -> dict[str, Tensor]:
@@ -72,7 +72,7 @@ class Predicted(NamedTuple):
     """The result of a forward pass: the transformer's output, and what to cache for later steps."""
 
     sample: Any  # a tensor, or a list for Z-Image
-    computed: BlockResiduals | None = None
+    residuals: BlockResiduals | None = None
 
 
 class Transformers:
@@ -163,13 +163,13 @@ class Transformers:
         def compute(own: PassRequest) -> tuple[Predicted, Predicted]:
             return _exchange(run_on_half_of_ranks(partial(self._compute, own)), group)
 
-        if all(request.computed is None for request in passes):  # a skipped pass leaves nothing to divide
+        if all(request.residuals is None for request in passes):  # a skipped pass leaves nothing to divide
             batches_guidance = self._family.transformer_layout.batches_guidance
             if batches_guidance and all(len(request.kwargs["hidden_states"]) % 2 == 0 for request in passes):
                 halves = [request.with_rows({name: rows.chunk(2)[half] for name, rows in request.rows.items()}) for request in passes]
                 return [_as_rows(*compute(own)) for own in halves]
             if len(passes) == 2 and passes[0].number != passes[1].number:
-                return list(compute(replace(passes[half], remembers=any(request.remembers for request in passes))))
+                return list(compute(replace(passes[half], caches_residuals=any(request.caches_residuals for request in passes))))
         if self.parallelism.can_split_tokens(group.size()):
             return self._compute_sequentially(passes)
         return run_on_half_of_ranks(lambda: list(map(self._compute, passes)))
@@ -181,10 +181,10 @@ class Transformers:
         uses = [use for use in request.loras if family.lora_changes(use.name, request.transformer)]
         loras.load(uses)
         shards = self._shards.get(request.transformer)
-        runner = BlockRunner([request.computed], threshold=family.options.cache, remembers=request.remembers, shards=shards)
+        runner = BlockRunner([request.residuals], threshold=family.options.cache, caches_residuals=request.caches_residuals, shards=shards)
         with loras.beside([uses]), running_blocks(runner, module, family.transformer_layout):
             sample = module(*request.args, **request.kwargs, return_dict=True).sample
-        return Predicted(sample, None if runner.is_skipped else runner.computed[0])
+        return Predicted(sample, None if runner.is_skipped else runner.residuals[0])
 
 
 def _begin_alike(one: PassRequest, other: PassRequest) -> bool:
@@ -200,38 +200,42 @@ def _join(passes: Sequence[PassRequest]) -> PassRequest:
     if len(passes) == 1:
         return first
     joined = first.with_rows({name: torch.cat([each.rows[name] for each in passes]) for name in first.rows})
-    return replace(joined, computed=_join_computed([each.computed for each in passes]), remembers=any(each.remembers for each in passes))
+    return replace(
+        joined,
+        residuals=_join_residuals([each.residuals for each in passes]),
+        caches_residuals=any(each.caches_residuals for each in passes),
+    )
 
 
 def _divide(made: Predicted, passes: Sequence[PassRequest]) -> list[Predicted]:
     """Return the rows of each joined pass as copies, so that a request does not keep the others' rows alive."""
     parts = [Predicted(rows.clone()) for rows in made.sample.chunk(len(passes))]
-    if made.computed is None:
+    if made.residuals is None:
         return parts
     return [
-        Predicted(part.sample, _as_computed(added.clone())) if request.remembers else part
-        for request, part, added in zip(passes, parts, made.computed.other_blocks[0].chunk(len(passes)), strict=True)
+        Predicted(part.sample, _as_residuals(added.clone())) if request.caches_residuals else part
+        for request, part, added in zip(passes, parts, made.residuals.other_blocks[0].chunk(len(passes)), strict=True)
     ]
 
 
-def _as_computed(added: Tensor) -> BlockResiduals:
+def _as_residuals(added: Tensor) -> BlockResiduals:
     return BlockResiduals((), (added,))
 
 
-def _join_computed(rows: Sequence[BlockResiduals | None]) -> BlockResiduals | None:
+def _join_residuals(rows: Sequence[BlockResiduals | None]) -> BlockResiduals | None:
     added = [each.other_blocks[0] for each in rows if each is not None]
-    return _as_computed(torch.cat(added)) if added else None
+    return _as_residuals(torch.cat(added)) if added else None
 
 
 def _as_rows(first: Predicted, second: Predicted) -> Predicted:
-    return Predicted(torch.cat([first.sample, second.sample]), _join_computed([first.computed, second.computed]))
+    return Predicted(torch.cat([first.sample, second.sample]), _join_residuals([first.residuals, second.residuals]))
 
 
 def _exchange(own: Predicted, group: dist.ProcessGroup) -> tuple[Predicted, Predicted]:
     """Return the predictions of both halves of the ranks, each with what it remembers."""
     samples = _of_both_halves(own.sample, group)
-    computed = (None, None) if own.computed is None else map(_as_computed, _of_both_halves(own.computed.other_blocks[0], group))
-    first, second = map(Predicted, samples, computed, strict=True)
+    residuals = (None, None) if own.residuals is None else map(_as_residuals, _of_both_halves(own.residuals.other_blocks[0], group))
+    first, second = map(Predicted, samples, residuals, strict=True)
     return first, second
 
 

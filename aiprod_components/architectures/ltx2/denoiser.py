@@ -159,10 +159,10 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
         passes: dict[Pass, BlockResiduals] = {}
         for step in {each[0] for each in pass_inputs.values()}:  # in the original batches, since rounding depends on them
             rows = [row_of(state, kind, *given) for kind, (then, *given) in pass_inputs.items() if then == step]
-            rows = [replace(row, remembers=state.sampling.skips is not None) for row in rows]
+            rows = [replace(row, caches_residuals=state.sampling.skips is not None) for row in rows]
             self._call_ranks("load_loras", state.loras)
             predicted = zip(rows, self._call_ranks("predict", rows, video=state.video), strict=True)
-            passes |= {row.kind: each.computed for row, each in predicted if each.computed is not None}
+            passes |= {row.kind: each.residuals for row, each in predicted if each.residuals is not None}
         return replace(resumed, noise_state=more["noise"].cpu(), block_cache=passes, pass_inputs=pass_inputs)
 
     @torch.inference_mode()

@@ -63,12 +63,12 @@ class Row:
     positions: Float[Tensor, "1 3 S 2"]  # each video token's start and end in time, height and width
     audio_positions: Float[Tensor, "1 1 L 2"]
     skipped_blocks: tuple[int, ...]  # the blocks whose self-attention a perturbed pass skips
-    computed: BlockResiduals | None  # for step skipping: what the blocks computed for this pass in an earlier sampler step
+    residuals: BlockResiduals | None  # for step skipping: what the blocks computed for this pass in an earlier sampler step
     is_audio_only: bool  # whether the request wants only audio
     loras: tuple[LoraUse, ...]
     isolated: str = "both"  # the direction that an isolated pass turns off: "both", or a key of `OTHER_DIRECTION`
     request: int = 0  # identifies the request; the same for all its rows
-    remembers: bool = False  # whether to cache what the blocks compute, because the next sampler step skips this pass
+    caches_residuals: bool = False  # whether to cache what the blocks compute, because the next sampler step skips this pass
 
 
 # The passes that share a batch, in the order of diffusers' pipelines. Another batch size or order would round differently.
@@ -143,7 +143,7 @@ class JointNetwork:
 
     def _is_skipped(self, row: Row) -> bool:
         """Return whether the plan skips a pass. The option `cache` decides later, by the first block."""
-        return row.computed is not None and not self._family.options.cache
+        return row.residuals is not None and not self._family.options.cache
 
     def _forward(self, rows: list[Row], shared: SharedBlocks, *, video: VideoShape) -> list[RowPrediction]:
         kind = rows[0].kind
@@ -179,8 +179,10 @@ class JointNetwork:
         )
         options = self._family.options
         blocks = self._transformer.transformer_blocks
-        remembers = any(row.remembers for row in rows)
-        runner = BlockRunner([row.computed for row in rows], threshold=options.cache, remembers=remembers, shards=self._shards)
+        caches_residuals = any(row.caches_residuals for row in rows)
+        runner = BlockRunner(
+            [row.residuals for row in rows], threshold=options.cache, caches_residuals=caches_residuals, shards=self._shards
+        )
         with (
             self.loras.beside([(*self._always, *row.loras) for row in rows]),
             self._keeping(OTHER_DIRECTION.get(rows[0].isolated)),
@@ -190,7 +192,7 @@ class JointNetwork:
             else route_to_runner(runner, [blocks], returns=(VIDEO_ARGUMENT, AUDIO_ARGUMENT)),
         ):
             images, audio = self._transformer(**arguments)
-        return [RowPrediction(*each) for each in zip(images.float().split(1), audio.float().split(1), runner.computed, strict=True)]
+        return [RowPrediction(*each) for each in zip(images.float().split(1), audio.float().split(1), runner.residuals, strict=True)]
 
     def _sharing(self, rows: list[Row], shared: SharedBlocks) -> AbstractContextManager[None]:
         """Share blocks between passes, unless they are remembered: a resumed request computes those alone, and must get the same bits."""

@@ -47,14 +47,14 @@ class RunningStep(GuidedStep):
     def rows(self) -> list[Row]:
         """Return one batch row for each guidance pass."""
         rows = [row_of(self._state, guidance_pass, *self._query) for guidance_pass in self.passes]
-        # `computed` is the cached result that the row may reuse. `remembers` tells the row to cache its new result.
-        return [replace(row, computed=self.reusable_residuals(row.kind), remembers=self.stores_residual(row.kind)) for row in rows]
+        # `residuals` is the cached result that the row may reuse. `caches_residuals` tells the row to cache its new result.
+        return [replace(row, residuals=self.reusable_residuals(row.kind), caches_residuals=self.stores_residual(row.kind)) for row in rows]
 
     def answer(self, predicted: Mapping[Pass, RowPrediction]) -> None:
         """Give the predictions to the samplers, and record the inputs of each newly cached pass."""
         for kind, prediction in predicted.items():
             # A pass that reused the cache returns the cached object itself. Any other object is a new result.
-            if prediction.computed and prediction.computed is not self.block_cache.get(kind):
+            if prediction.residuals and prediction.residuals is not self.block_cache.get(kind):
                 self._pass_inputs[kind] = self._state.done, *self._query
         super().answer(predicted)
 
@@ -95,7 +95,7 @@ def row_of(state: JointState, kind: Pass, images: Tensor, audio: Tensor, sigma: 
         positions=state.positions,
         audio_positions=state.audio_positions,
         skipped_blocks=guidance.stg_blocks if kind == "perturbed" else (),
-        computed=None,
+        residuals=None,
         is_audio_only=state.is_audio_only,
         loras=state.loras,
         isolated=guidance.isolated if kind == "isolated" else "both",

@@ -56,10 +56,10 @@ class LoopState:
 
     - `point`: the loop's current position.
     - `predicted_clean`: the clean latents that the last step predicted.
-    - `computed`: what the transformer's blocks added to the tokens in the last pass that was not skipped. Step skipping
+    - `residuals`: what the transformer's blocks added to the tokens in the last pass that was not skipped. Step skipping
       reuses it. It is kept only if the option `cache` is on, or if the next pass is skipped.
-    - `added_at`: the position before the pass that gave `computed`. A checkpoint stores this position, so that
-      `computed` can be computed again.
+    - `added_at`: the position before the pass that gave `residuals`. A checkpoint stores this position, so that
+      `residuals` can be computed again.
     """
 
     call: Sample
@@ -71,7 +71,7 @@ class LoopState:
     total: int
     point: LoopPosition
     predicted_clean: Latents | None = None
-    computed: BlockResiduals | None = None
+    residuals: BlockResiduals | None = None
     added_at: LoopPosition | None = None
     rows: int = 1
 
@@ -82,7 +82,7 @@ class LoopState:
     @property
     def remembered(self) -> Mapping[Pass, Tensor]:
         """The cached residual of each kind of pass: what the transformer's blocks added to the tokens."""
-        return {} if self.computed is None else {ONLY_PASS: self.computed.other_blocks[0]}
+        return {} if self.residuals is None else {ONLY_PASS: self.residuals.other_blocks[0]}
 
 
 class Stepper:
@@ -106,15 +106,15 @@ class Stepper:
         return [self._step(state) for state in states]
 
     def without_step_inputs(self, state: LoopState) -> LoopState:
-        return state if state.computed is None else replace(state, computed=None)
+        return state if state.residuals is None else replace(state, residuals=None)
 
     @torch.inference_mode()
     def _step(self, state: LoopState) -> LoopState:
         skips = state.call.schedule.skips or Skips()
         threshold = self._family.options.cache
-        known = state.computed if threshold or skips.is_skipped(state.done, ONLY_PASS) else None
-        remembers = bool(threshold) or skips.stores_residual(state.done, ONLY_PASS)
-        runner = BlockRunner([known], threshold=threshold, remembers=remembers)
+        known = state.residuals if threshold or skips.is_skipped(state.done, ONLY_PASS) else None
+        caches_residuals = bool(threshold) or skips.stores_residual(state.done, ONLY_PASS)
+        runner = BlockRunner([known], threshold=threshold, caches_residuals=caches_residuals)
         grid = self._family.grid.shape_of(state.call.video)[1:]
         self._loras.load(state.call.loras)
         with (
@@ -124,10 +124,10 @@ class Stepper:
             nullcontext() if self._passes is None else self._passes.making(runner, state.fixed, grid=grid),
         ):
             after = self._run_loop_step(state)
-        if not remembers:
-            return replace(after, computed=None, added_at=None)
-        (computed,) = runner.computed
-        return after if computed is known else replace(after, computed=computed, added_at=state.point)
+        if not caches_residuals:
+            return replace(after, residuals=None, added_at=None)
+        (residuals,) = runner.residuals
+        return after if residuals is known else replace(after, residuals=residuals, added_at=state.point)
 
     def _modulated(self, state: LoopState) -> AbstractContextManager[None]:
         modulations = getattr(self.transformer, "modulations", None)

@@ -23,8 +23,8 @@ import torch
 from aiprod_components.architectures.remote.client import RESPONSE_SECONDS, EngineClient, Job, Status, answer_lost
 from aiprod_components.architectures.remote.deletion import Deleter
 from aiprod_components.architectures.remote.family import RemoteFamily
-from aiprod_components.architectures.remote.made_video import read_made_video
 from aiprod_components.architectures.remote.overlaps import Overlaps
+from aiprod_components.architectures.remote.remote_video import read_remote_video
 from aiprod_components.architectures.remote.slots import ServerSlots
 from aiprod_components.calls import RequestVideo
 from aiprod_components.errors import EngineError, UnavailableError
@@ -97,7 +97,7 @@ class RemoteEngine:
                 self._deleter.delete(job, may_delete=notes.is_over)
             if isinstance(data, bytes):
                 image = None if call.picture is None else as_image(call.picture)
-                return read_made_video(data, name=self._name, image=image, mute=bool(call.mute))
+                return read_remote_video(data, name=self._name, image=image, mute=bool(call.mute))
             losses += data is RestartReason.LOST
             if self._engine.ends_on_error and losses == MAX_SERVER_EXITS:
                 raise EngineError(

@@ -9,7 +9,7 @@ import pytest
 import torch
 
 from aiprod_components.architectures import make_family
-from aiprod_components.architectures.remote.made_video import read_made_video
+from aiprod_components.architectures.remote.remote_video import read_remote_video
 from aiprod_components.calls.stream import EncodePart
 from aiprod_components.media.footage import check_footage, read_footage
 from aiprod_components.media.output.encode import encode_chunks
@@ -102,7 +102,7 @@ def test_the_parts_of_a_stream_keep_the_same():
 
 
 def test_the_video_of_another_server_is_muted_without_a_change_of_its_frames():
-    whole, muted = (read_made_video(clip(9).data, name="other", mute=mute) for mute in (False, True))
+    whole, muted = (read_remote_video(clip(9).data, name="other", mute=mute) for mute in (False, True))
     with av.open(io.BytesIO(muted.data)) as file:
         assert not file.streams.audio
-    assert read_made_video(muted.data, name="other").frames_digest == whole.frames_digest
+    assert read_remote_video(muted.data, name="other").frames_digest == whole.frames_digest

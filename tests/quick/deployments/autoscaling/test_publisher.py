@@ -80,8 +80,8 @@ def test_a_shared_process_has_the_work_of_its_stages_in_all_models(database, sto
         store.finish(Claim.of(claim(store, families=[family])), {}, LINES, None)
     for family in "ab":
         create(store, work=WORK, family=family)
-    hosts = {f"{family}.{stage}": "pool" for family in "ab" for stage in ("text_encoder", "refiner")}
-    LiveWorkPublisher(LiveJobs(database), ["a", "b"], told.__setitem__).publish(hosts)
+    shared_apps = {f"{family}.{stage}": "pool" for family in "ab" for stage in ("text_encoder", "refiner")}
+    LiveWorkPublisher(LiveJobs(database), ["a", "b"], told.__setitem__).publish(shared_apps)
     assert told["a"][0].seconds == pytest.approx({"denoiser": 8.0, "pool.stages": 2.1})
     for family, group in zip("ab", told["pool"], strict=True):
         assert group.seconds == pytest.approx({f"{family}.denoiser": 8.0, "stages": 2.1})

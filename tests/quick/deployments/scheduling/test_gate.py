@@ -68,7 +68,7 @@ def test_a_waiting_call_of_a_batch_finds_a_new_replica(monkeypatch):
 
 def test_the_batches_of_all_models_share_the_gate_of_a_shared_pool():
     async def run():
-        gates = batch_gates.BatchGates(lambda stage_id: 1, host_of=lambda stage_id: "decoders")
+        gates = batch_gates.BatchGates(lambda stage_id: 1, shared_app_of=lambda stage_id: "decoders")
         leave = await gates.enter(JobPriority(), "a.vae_decoder", 1)
         second = asyncio.create_task(gates.enter(JobPriority(), "b.vae_decoder", 1))
         await asyncio.sleep(0.01)

@@ -98,7 +98,7 @@ def test_a_pass_that_skips_the_first_blocks_attention_is_held_against_its_own_ki
     assert same(plain.run(**fields), some.run(**fields))
     (state,) = some.step(some.start(**fields))
     assert state.sampling.guidance.stg_blocks == (0,)
-    first = {kind: computed.first_block[0] for kind, computed in state.block_cache.items()}
+    first = {kind: residuals.first_block[0] for kind, residuals in state.block_cache.items()}
     assert first.keys() == {*KINDS} and not torch.equal(first["perturbed"], first["conditional"])
 
 
@@ -145,7 +145,7 @@ def near(one: JointState, other: JointState) -> bool:
 
 def own_memory(state: JointState) -> bool:
     tensors = [
-        tensor for computed in state.block_cache.values() for part in (computed.first_block, computed.other_blocks) for tensor in part
+        tensor for residuals in state.block_cache.values() for part in (residuals.first_block, residuals.other_blocks) for tensor in part
     ]
     return all(tensor.untyped_storage().nbytes() == tensor.numel() * tensor.element_size() for tensor in tensors)
 
@@ -175,10 +175,10 @@ def test_a_state_without_its_memory_goes_on_cold(cached: Cached):
     here, plain = cached(ALL), cached(0)
     (state,) = here.step(here.start())
     arrived = replace(state, block_cache={})
-    ((restored,), (computed,)) = cached(ALL).step(arrived), plain.step(arrived)
-    assert torch.equal(restored.pictures.x, computed.pictures.x) and torch.equal(restored.sound.x, computed.sound.x)
+    ((restored,), (residuals,)) = cached(ALL).step(arrived), plain.step(arrived)
+    assert torch.equal(restored.pictures.x, residuals.pictures.x) and torch.equal(restored.sound.x, residuals.sound.x)
     (warm,) = here.step(state)
-    assert not torch.equal(warm.pictures.x, computed.pictures.x)
+    assert not torch.equal(warm.pictures.x, residuals.pictures.x)
 
 
 # The course of a batch
@@ -189,39 +189,39 @@ def streams_of(*rows: float) -> Streams:
     return tokens.expand(-1, 3, 2).clone(), 10 * tokens.expand(-1, 2, 1)
 
 
-def through(computed, given, factors=(2.0, 3.0, 4.0)):
+def through(residuals, given, factors=(2.0, 3.0, 4.0)):
     """Return what blocks that multiply make, the rows for which all were computed, and what the rows remember."""
-    runner = BlockRunner(computed, threshold=0.5, remembers=False)
+    runner = BlockRunner(residuals, threshold=0.5, caches_residuals=False)
     start = tuple(factors[0] * stream for stream in given)
     rows = runner.choose_rows(given, start)
     made = runner.finish(tuple(math.prod(factors[1:]) * stream[rows] for stream in start))
-    return made, rows, runner.computed
+    return made, rows, runner.residuals
 
 
 def test_each_row_gets_what_its_own_blocks_added():
-    (images, _), rows, computed = through([None, None], streams_of(1.0, 5.0))
+    (images, _), rows, residuals = through([None, None], streams_of(1.0, 5.0))
     assert rows == [0, 1] and images[:, 0, 0].tolist() == [24.0, 120.0]
-    (images, audio), rows, again = through(computed, streams_of(1.1, 5.1))
-    assert rows == [] and again == computed
+    (images, audio), rows, again = through(residuals, streams_of(1.1, 5.1))
+    assert rows == [] and again == residuals
     # Twice what goes in, and 24 - 2 times of what went in before.
     assert images[:, 0, 0].tolist() == pytest.approx([2.2 + 22.0, 10.2 + 110.0])
     assert torch.allclose(audio[:, 0, 0], 10 * images[:, 0, 0])
-    (images, _), rows, _ = through(computed[::-1], streams_of(5.0, 1.0))
+    (images, _), rows, _ = through(residuals[::-1], streams_of(5.0, 1.0))
     assert rows == [] and images[:, 0, 0].tolist() == [120.0, 24.0]
 
 
 @pytest.mark.parametrize("values", [(1.0, 9.0), (9.0, 5.0), (float("nan"), 5.0)])
 def test_all_are_computed_where_one_has_changed_too_much(values: tuple[float, float]):
-    *_, computed = through([None, None], streams_of(1.0, 5.0))
-    _, rows, _ = through(computed, streams_of(*values))
+    *_, residuals = through([None, None], streams_of(1.0, 5.0))
+    _, rows, _ = through(residuals, streams_of(*values))
     assert rows == [0, 1]
 
 
 @pytest.mark.parametrize("stream", [0, 1])
 def test_both_streams_must_be_near(stream: int):
-    *_, computed = through([None], streams_of(1.0))
+    *_, residuals = through([None], streams_of(1.0))
     (images, audio) = streams_of(1.0)
-    _, rows, _ = through(computed, (3 * images, audio) if stream == 0 else (images, 3 * audio))
+    _, rows, _ = through(residuals, (3 * images, audio) if stream == 0 else (images, 3 * audio))
     assert rows == [0]
 
 

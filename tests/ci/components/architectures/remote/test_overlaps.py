@@ -11,7 +11,7 @@ import pytest
 import yaml
 
 from aiprod_components.architectures.remote import engine as module
-from aiprod_components.architectures.remote.made_video import read_made_video
+from aiprod_components.architectures.remote.remote_video import read_remote_video
 from aiprod_components.errors import CancelledError, ConfigError, EngineError
 from deployments.config.serve_config import check_config
 from tests.support.components.architectures.remote.asking import Notes, Then, Until, family_at, make, start, until
@@ -69,7 +69,7 @@ def test_the_stand_in_hands_the_next_job_a_deleted_jobs_video(engine: FastVideo,
     own = ask_directly(server, **OWN)
     engine.release.set()
     assert httpx2.get(own).json()["status"] == "completed"
-    assert read_made_video(httpx2.get(f"{own}/content").content, name="it").shape.num_frames == 5
+    assert read_remote_video(httpx2.get(f"{own}/content").content, name="it").shape.num_frames == 5
 
 
 @pytest.mark.parametrize("is_replaced", [False, True], ids=["same replica", "new replica"])

@@ -27,7 +27,7 @@ def cluster():
 
 def frames_of(args, cluster):
     """Return the digest of a video that the family's stages make."""
-    stages = cluster.find_stages(args.name, stages=["denoiser", *POOLED], hosts={})
+    stages = cluster.find_stages(args.name, stages=["denoiser", *POOLED], shared_apps={})
     for stage in set(stages).difference(args.shared_stages or ()):
         stages[stage].start(StageReplica(args, stage, cluster))
     plan = plan_of(SMALL, reader=RequestReader({args.name: args.make()}))

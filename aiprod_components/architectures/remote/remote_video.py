@@ -17,7 +17,7 @@ from aiprod_components.media.readers.video_probe import LENIENT_METADATA_OPTIONS
 from aiprod_components.values import InputImage, Video, VideoShape
 
 
-def read_made_video(data: bytes, *, name: str, image: InputImage | None = None, mute: bool = False) -> Video:
+def read_remote_video(data: bytes, *, name: str, image: InputImage | None = None, mute: bool = False) -> Video:
     """Decode a video file, and return the file with its shape, a hash of its frames, and the defects that were found.
 
     `TechnicalCheck` looks for defects such as black frames. It also compares the first frame with the request's
