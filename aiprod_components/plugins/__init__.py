@@ -8,12 +8,13 @@ import json
 import logging
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass, is_dataclass
 from functools import cached_property
 from pathlib import Path
 from typing import Any, Self
 
-from pydantic import BaseModel, ValidationError
+from pydantic import BaseModel, Secret, SecretBytes, SecretStr, ValidationError
+from pydantic_core import to_jsonable_python
 
 from aiprod_components.declarations import PLUGIN_INPUTS, Plugin, Stage
 from aiprod_components.errors import AiprodError, ConfigError, PluginError
@@ -35,6 +36,11 @@ class PluginUse:
 
     name: str
     options_json: str = "{}"
+
+    @classmethod
+    def of(cls, name: str, options: Mapping[str, Any] | None) -> Self:
+        """Only the options' names are sorted: inside a value, such as a chain of filters, the order may matter."""
+        return cls(name, json.dumps(dict(sorted((options or {}).items())), default=str))
 
     @property
     def plugin(self) -> Plugin:
@@ -73,8 +79,29 @@ class PluginUse:
 
     @property
     def options_without_paths(self) -> str:
-        """The options that the config sets, as JSON. Paths are left out: a file counts by its content, wherever it lies."""
-        return json.dumps(_with_replaced(json.loads(self.options_json), dict.fromkeys(self.paths), place=self.name))
+        """The options' values as JSON, defaults too. Paths are left out: a file counts by its content, wherever it lies."""
+        # Also as they are given, since a validator may turn one into an object that JSON cannot describe.
+        given = _with_replaced(json.loads(self.options_json), dict.fromkeys(self.paths), place=self.name)
+        return json.dumps([given, _without_paths(self.options)])
+
+
+def _without_paths(value: Any) -> Any:
+    """Return a value as JSON data that is equal in all processes."""
+    if isinstance(value, Path):
+        return None
+    if isinstance(value, Secret | SecretStr | SecretBytes):
+        return _without_paths(value.get_secret_value())
+    if isinstance(value, BaseModel):
+        return [type(value).__name__, _without_paths(dict(value))]
+    if is_dataclass(value) and not isinstance(value, type):
+        return _without_paths(asdict(value))
+    if isinstance(value, dict):
+        return [[_without_paths(key), _without_paths(item)] for key, item in value.items()]
+    if isinstance(value, set | frozenset):
+        return sorted(map(_without_paths, value), key=json.dumps)
+    if isinstance(value, list | tuple):
+        return list(map(_without_paths, value))
+    return to_jsonable_python(value, bytes_mode="hex", fallback=lambda unknown: type(unknown).__name__)
 
 
 def _with_replaced(value: Any, replacements: Mapping[str, object], *, place: str) -> Any:
@@ -107,7 +134,7 @@ class Plugins:
     @classmethod
     def load(cls, named: NamedPlugins) -> Self:
         """Load plugins, and check their options. Raises ConfigError."""
-        plugins = cls(tuple(PluginUse(name, json.dumps(options or {}, sort_keys=True, default=str)) for name, options in named.items()))
+        plugins = cls(tuple(PluginUse.of(name, options) for name, options in named.items()))
         owners: dict[tuple[str, str], str] = {}
         for use in plugins:
             for part in _parts_of(use):
@@ -133,6 +160,10 @@ class Plugins:
         """The names of their stages, in the order in which they run: on latents, on frames, and then on the file."""
         stages = [stage for use in self for stage in use.plugin.stages]
         return tuple(stage.name for stage in sorted(stages, key=lambda stage: PLUGIN_INPUTS.index(stage.takes)))
+
+    @property
+    def field_names(self) -> tuple[str, ...]:
+        return tuple(name for use in self for name in use.fields_model.model_fields)
 
     @property
     def pipeline_names(self) -> tuple[str, ...]:

@@ -17,7 +17,7 @@ Args = Mapping[str, Any]  # a family's args
 def unchecked_plugins(args: Args) -> Plugins:
     """Return a family's plugins with their options, without looking for the files that these name."""
     named = read_names(args.get("plugins"))
-    return Plugins(tuple(PluginUse(name, json.dumps(options or {}, sort_keys=True)) for name, options in named.items()))
+    return Plugins(tuple(PluginUse.of(name, options) for name, options in named.items()))
 
 
 def uninstalled_plugins(args: Args) -> list[str]:

@@ -47,3 +47,32 @@ def test_the_fingerprint_covers_a_set_of_files_and_the_packages_other_modules(si
     second = fingerprint()
     (site.folder / "acme_helper.py").write_text("AMOUNT = 22")
     assert len({first, second, fingerprint()}) == 3
+
+
+def test_an_option_counts_by_its_value_wherever_that_comes_from(site, monkeypatch):
+    def fingerprint(gain, token):
+        monkeypatch.setenv("ACME_GAIN", gain)
+        monkeypatch.setenv("ACME_TOKEN", token)
+        return make_family("miniature", plugins=["acme"]).fingerprint
+
+    source = """
+    import os
+    from pydantic import SecretStr
+    class Options(BaseModel):
+        gain: int = Field(default_factory=lambda: int(os.environ["ACME_GAIN"]))
+        token: SecretStr = Field(default_factory=lambda: SecretStr(os.environ["ACME_TOKEN"]))
+    plugin = Plugin(options=Options)
+    """
+    site.add("acme", source)
+    assert fingerprint("0", "a") == fingerprint("0", "a")
+    assert len({fingerprint("0", "a"), fingerprint("50", "a"), fingerprint("0", "b")}) == 3
+
+
+def test_a_mapping_keeps_the_order_that_the_config_has(site):
+    site.add("acme", "class Options(BaseModel):\n chain: dict[str, int]\nplugin = Plugin(options=Options)")
+    first, second = (
+        make_family("miniature", plugins={"acme": {"chain": chain}}) for chain in ({"sharpen": 1, "blur": 2}, {"blur": 2, "sharpen": 1})
+    )
+    (use,) = first.plugins
+    assert list(use.options.chain) == ["sharpen", "blur"]
+    assert first.fingerprint != second.fingerprint
