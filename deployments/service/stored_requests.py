@@ -111,7 +111,7 @@ def _rebuild_request(job: Job, request: VideoRequest, family: Family) -> tuple[s
     if not job.record.get("extends"):
         files = {place: KINDS[kind] for place, kind, _ in _uploads(job.record)}
         needed = _without_defaults(request, family)
-        of_plugins = request.model_dump(mode="json", include={name for use in family.plugins for name in use.fields_model.model_fields})
+        of_plugins = request.model_dump(mode="json", include=set(family.plugins.field_names))
         fields = _client_fields({name: value for name, value in needed.items() if name not in of_plugins})
         fields |= {name: value for name, value in of_plugins.items() if name in needed}
         return "/v1/videos", {"model": f"{job.family}/{job.pipeline}", **fields, **inherited_options(job)}, files

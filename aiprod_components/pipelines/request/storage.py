@@ -58,9 +58,17 @@ def _with_plugins_apart(record: dict[str, Any], request: WithPlugins) -> dict[st
     """Move the plugins' fields under the key PLUGINS. A request that uses no plugin is stored as if the model had none."""
     built_in = request.fields_without_plugins()
     own = {name: value for name, value in record.items() if name in built_in or (name in CHOICES and value is not None)}
-    # Without defaults, so that a job outlives a field that it has not set, if an upgrade of the plugin removes that.
-    used = {use.name: request.fields_of(use).model_dump_json(round_trip=True, exclude_defaults=True) for use in request.used_plugins()}
+    used = {use.name: _dump_changed_fields(request.fields_of(use)) for use in request.used_plugins()}
     return own | ({PLUGINS: used} if used else {})
+
+
+def _dump_changed_fields(fields: BaseModel) -> str:
+    """Return the fields that differ from their defaults as JSON, so that a job outlives an unused field that an upgrade removes.
+
+    Each is written whole: a default inside it may be the tag that tells the members of a union apart.
+    """
+    defaults = type(fields)()
+    return fields.model_dump_json(round_trip=True, include={name for name, value in fields if value != getattr(defaults, name)})
 
 
 def _plugin_fields(record: dict[str, Any], family: Family) -> dict[str, Any]:

@@ -51,6 +51,8 @@ class Body:
     # A request is hashed to detect an idempotency key that is reused for another request. A route that rewrites `fields`
     # stores here the fields that the client sent, which are then hashed instead of `fields`.
     hashed_fields: Mapping[str, Any] | None = None
+    # The JSON objects and lists from which `drop_blanks` has removed something, as they were before.
+    with_blanks: Mapping[str, Any] = field(default_factory=dict[str, Any], compare=False)
 
     def with_files(self, files: Mapping[str, bytes]) -> "Body":
         """Return the body with `files` added. Each file replaces the field of the same name. Raises InvalidRequestError."""
@@ -113,7 +115,15 @@ def parse_text(value: Any, *, field: str) -> Any:
 def drop_blanks(body: Body) -> Body:
     """Return the body without what counts as not given: null, blank texts, and empty objects and files. `EMPTY_VALUES` stay."""
     empty = {name: EMPTY_VALUES[name] for name, value in body.fields.items() if _is_empty_value(name, value)}
-    return replace(body, fields=(_given(body.fields) or {}) | empty, files={name: data for name, data in body.files.items() if data})
+    fields = (_given(body.fields) or {}) | empty
+    nested = {name: value for name, value in body.fields.items() if body.is_json and isinstance(value, dict | list)}
+    with_blanks = {name: value for name, value in nested.items() if value != fields.get(name)} | dict(body.with_blanks)
+    return replace(body, fields=fields, files={name: data for name, data in body.files.items() if data}, with_blanks=with_blanks)
+
+
+def restore_blanks(body: Body, *, names: Container[str]) -> Body:
+    """Undo `drop_blanks` inside the values of some fields. In a plugin's field, `{}` or an empty text may have a meaning."""
+    return replace(body, fields=body.fields | {name: value for name, value in body.with_blanks.items() if name in names})
 
 
 def drop_unknown_empty(body: Body, *, known: Container[str]) -> Body:

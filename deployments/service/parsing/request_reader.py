@@ -64,6 +64,7 @@ from deployments.service.parsing.body import (
     drop_blanks,
     drop_unknown_empty,
     parse_text,
+    restore_blanks,
     whole_numbers,
 )
 from deployments.service.parsing.job_options import JobFields
@@ -350,12 +351,12 @@ class RequestReader:
         key = (family.name, pipeline)
         body = translate_for(family, body, known=self._model_of(key).model_fields)
         if not body.is_json:
-            body = replace(body, fields=_parse_form_values(body.fields, self._schema_of(key)))
-        body = drop_blanks(body)
+            body = replace(body, fields=_parse_form_values(body.fields, self._schema_of(key)), is_json=True)
+        body = restore_blanks(drop_blanks(body), names=family.plugins.field_names)
         fields = unwrap_media(body.fields)
         if isinstance(other := fields.get("first_frame_model"), str):
             fields["first_frame_model"] = self.names.resolve(other)
-        return replace(body, fields=fields, is_json=True)
+        return replace(body, fields=fields)
 
     def read(self, body: Body) -> PlannedRequest:
         """Validate and plan a request as its client sent it. See `plan`."""
@@ -513,12 +514,22 @@ def _check_seconds(seconds: float, request: VideoRequest, *, strict: bool) -> li
 def _schema(model: type[VideoFields], family: Family, *, pipeline: type[VideoRequest]) -> dict[str, Any]:
     """Return the model's JSON schema, with the pipeline's media marked as required. The model itself accepts them as files, too."""
     schema = model.model_json_schema()
+    _inline_enums(schema)
     own = pipeline.model_fields
     required = pipeline.required_fields(family) | {name for name, info in own.items() if info.is_required()}
     needed = [next(iter(fields)) for name, fields in MEDIA.items() if name in required]
     for name in needed:
         del schema["properties"][name]["default"]
     return {**schema, "required": [*schema.get("required", ()), *needed]}
+
+
+def _inline_enums(schema: dict[str, Any]) -> None:
+    """Put the values of a plugin's enums into their fields' schemas, where forms, batches and the playground look for them."""
+    for field in schema["properties"].values():
+        for kind in (field, *field.get("anyOf", ())):
+            if "$ref" in kind and "enum" in (target := schema["$defs"][kind["$ref"].rpartition("/")[2]]):
+                del kind["$ref"]
+                kind.update({key: target[key] for key in ("enum", "type") if key in target})
 
 
 def _offer(values: list[str], schema: dict[str, Any]) -> None:
@@ -561,7 +572,8 @@ def _parse_value(value: Any, schema: Mapping[str, Any], *, field: str) -> Any:
     if isinstance(value, list):
         items = schema.get("items", {})
         return [inner if _is_text(items) else _parse_value(inner, items, field=field) for inner in value]
-    return parse_text(value, field=field)
+    is_optional_text = {kind.get("type") for kind in schema.get("anyOf", ())} == {"string", "null"}
+    return value if is_optional_text and str(value)[:1] not in JSON_BEGINS else parse_text(value, field=field)
 
 
 def _request_fields(fields: BaseModel, body: Body, *, family: Family, pipeline: str) -> dict[str, Any]:
