@@ -36,6 +36,7 @@ def _checked_step(sampler: Sampler, title: str, x: Tensor, arguments: dict[str, 
                 if velocity is None or not isinstance(end.value, Point):
                     raise PluginError(f"{title} must yield a Query, and then return a Point") from None
                 _check_like(end.value.x, x, title)
+                _check_finite(end.value.x, title, given=(x, velocity))
                 if not isinstance(cast(object, end.value.memory), Memory | None):
                     raise PluginError(f"{title} must remember a Memory, or None") from None
                 return end.value
@@ -51,6 +52,7 @@ def run_guider(name: str, conditional: Tensor, unconditional: Tensor, *, scale: 
     with blaming(title):
         guided = load_code(load_plugin(plugin).guiders[guider])(conditional, unconditional, scale=scale, sigma=sigma)
     _check_like(guided, conditional, title)
+    _check_finite(guided, title, given=(conditional, unconditional))
     return guided
 
 
@@ -60,6 +62,12 @@ def _check_like(returned: object, latents: Tensor, title: str) -> None:
         raise PluginError(f"{title} gave {found} instead of latents {list(latents.shape)}")
     if returned.dtype not in (latents.dtype, torch.float32):
         raise PluginError(f"{title} gave latents of {returned.dtype} instead of {latents.dtype}")
+
+
+def _check_finite(returned: Tensor, title: str, *, given: tuple[Tensor, ...]) -> None:
+    """Raise PluginError for NaN or infinite numbers, unless the plugin was given such. A rehearsal's tensors have no values."""
+    if not returned.is_meta and not returned.isfinite().all() and all(each.isfinite().all() for each in given):
+        raise PluginError(f"{title} gave infinite numbers or NaN", hint="take another, or have the operator correct the plugin")
 
 
 def _title(kind: str, name: str) -> str:

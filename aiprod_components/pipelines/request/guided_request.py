@@ -33,7 +33,8 @@ def noise_levels(scheduler: str, steps: int, *, shift: float, family: Family) ->
     try:
         if len(sigmas) != steps + 1:
             raise InvalidRequestError(f"{steps} steps need {steps + 1}, got {len(sigmas)}")
-        return check_sigmas(sigmas)
+        first, *middle, last = sigmas  # a formula such as a cosine misses 1 and 0 by rounding
+        return check_sigmas((1.0 if abs(first - 1) < 1e-6 else first, *middle, 0.0 if abs(last) < 1e-6 else last))
     except InvalidRequestError as error:
         raise PluginError(f"{title} gave invalid noise levels: {error.problem}", field="scheduler", hint="take another") from error
 

@@ -161,3 +161,19 @@ def test_a_stage_that_would_put_the_audio_out_of_step_is_refused_unless_the_vide
     assert refusal.value.field == "mute"
     for accepted in ({"speed": 0.5, "mute": True}, {"speed": 1.01}):
         assert "audio" not in " ".join(make(site, RETIMED, more=accepted).warnings)
+
+
+def test_a_guider_that_gives_nan_fails_by_its_name(site):
+    source = 'plugin = Plugin(guiders={"odd": lambda conditional, unconditional, **_: conditional / 0})'
+    with pytest.raises(PluginError, match="guider odd of plugin acme gave infinite numbers"):
+        make(site, source, more={"guider": "odd"})
+
+
+def test_a_schedule_may_miss_zero_by_rounding(site):
+    source = """
+    import math
+    cosine = lambda steps, shift: [math.cos(math.pi / 2 * step / steps) for step in range(steps + 1)]
+    plugin = Plugin(schedulers={"rounded": cosine, "exact": lambda steps, shift: [*cosine(steps, shift)[:-1], 0]})
+    """
+    rounded, exact = (make(site, source, more={"scheduler": name}).frames_sha256 for name in ("rounded", "exact"))
+    assert rounded == exact
