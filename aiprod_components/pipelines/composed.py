@@ -5,14 +5,14 @@ The function gets a `Graph`. Each of the graph's methods adds steps to one plan,
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Literal
 
-from pydantic import BaseModel
+from pydantic import BaseModel, Field
 
 from aiprod_components.errors import InvalidRequestError, PluginError
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines.features.plugin_stages import StageUse, find_encoding, steps_since_sampling, with_stage
-from aiprod_components.pipelines.request.mixins import AsMp4
+from aiprod_components.pipelines.request.mixins import Sized
 from aiprod_components.pipelines.request.prompt_warnings import warn_of_truncation
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.plan import OtherFamily, Plan, PlanBuilder, Step, begin_with
@@ -20,6 +20,12 @@ from aiprod_components.values import Footage, InputImage, Upload, VideoShape, fo
 
 # The type of `parse_request`. It is passed in, since the package that defines it imports this module.
 ParseRequest = Callable[..., VideoRequest]
+# The fields that a pipeline cannot give to `generate`, with the way out.
+NOT_FOR_CLIPS = {
+    "draft": "ask for fewer steps or a smaller size instead",
+    "output_format": "leave it out; the request chooses the result's format",
+    "first_frame_model": "generate that frame as a clip, and give it as input_reference",
+}
 
 
 @dataclass(frozen=True)
@@ -67,11 +73,17 @@ class Graph:
         family = self._families[name]
         fields, sources = _request_fields(settings)
         fields = {"prompt": prompt, "seed": self.seed, **fields, **({"pipeline": pipeline} if pipeline else {})}
-        if of_plugin := next((name for use in family.plugins for name in use.fields_model.model_fields if name in settings), None):
+        if refused := next((name for name in NOT_FOR_CLIPS if name in settings), None):
+            raise PluginError(f"pipeline {self._request.pipeline} gives {refused} to `generate`", hint=NOT_FOR_CLIPS[refused])
+        if of_plugin := next((name for name in family.plugins.field_names if name in settings), None):
             problem = f"pipeline {self._request.pipeline} gives the plugin's field {of_plugin} to `generate`, which runs no stage"
             raise PluginError(problem, hint="give it to `run`")
-        request = self._parse_request(fields, family=family).fitted(family)
-        plan = request.plan_without_plugin_stages(family)
+        try:
+            request = self._fitted_request(fields, family)
+            plan = request.plan_without_plugin_stages(family)
+        except InvalidRequestError as error:  # the client may not have sent the field that it names
+            field = error.field if error.field in type(self._request).model_fields else "pipeline"
+            raise type(error)(f"pipeline {self._request.pipeline} asks {model}: {error.problem}", field=field, hint=error.hint) from error
         for upload, (setting, clip) in sources.items():
             plan = begin_with(plan, clip.plan, name=setting, instead_of=upload)
         earlier = [clip.plan for _, clip in sources.values()]
@@ -90,6 +102,14 @@ class Graph:
         given = {name: getattr(self._request, name) for name in use.fields_model.model_fields} | fields
         plan = with_stage(clip.plan, StageUse(use.name, declared, use.fields_model.model_validate(given), self.prompt, self.seed))
         return Clip(plan.shape or clip.shape, plan)
+
+    def _fitted_request(self, fields: dict[str, Any], family: Family) -> VideoRequest:
+        seconds = fields.pop("seconds", None)
+        request = self._parse_request(fields, family=family)
+        if seconds is None or "num_frames" in fields:
+            return request.fitted(family)
+        frames = seconds * request.frame_rate
+        return request.model_copy(update={"num_frames": max(round(frames), 1)}).fitted(family, frames=frames)
 
     def _as_own(self, plan: Plan) -> Plan:
         """Return another family's plan as a plan of the request's family, which names the other family in its steps."""
@@ -151,10 +171,15 @@ def _request_fields(settings: Mapping[str, Any]) -> tuple[dict[str, Any], dict[U
     return fields, sources
 
 
-class Composed(AsMp4, frozen=True):
+class Composed(Sized, frozen=True):
     """The request of a plugin's pipeline. `with_plugins.py` makes a subclass for each, and plans it."""
 
     refines: ClassVar[bool] = False
+
+    output_format: Literal["mp4", "png", "webp", "jpeg"] | None = Field(
+        default=None, description="By default mp4, or png if the pipeline makes a single frame."
+    )
+    mute: bool = Field(default=False, description="Deliver the video without audio.")
 
     @classmethod
     def family_error(cls, family: Family) -> InvalidRequestError | None:

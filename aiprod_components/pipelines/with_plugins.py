@@ -6,6 +6,7 @@ Schemas, validation and storage all follow these classes, so they need no knowle
 
 import math
 from collections.abc import Callable, Collection, Mapping
+from dataclasses import replace
 from functools import cache, partial
 from typing import Annotated, Any, ClassVar, Literal, Self, cast
 
@@ -17,12 +18,13 @@ from aiprod_components.diffusion.schedulers import SCHEDULERS
 from aiprod_components.errors import ConfigError, PluginError
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines.composed import Clip, Composed, Graph, ParseRequest, check_watermark, plan_of
-from aiprod_components.pipelines.features.plugin_stages import StageUse, steps_since_sampling, with_stage
+from aiprod_components.pipelines.features.plugin_stages import StageUse, steps_since_sampling, with_format, with_stage
 from aiprod_components.pipelines.native import Native
 from aiprod_components.pipelines.optical_flow import OpticalFlow
 from aiprod_components.pipelines.request.field_errors import validated
 from aiprod_components.pipelines.request.field_types import OneOf
 from aiprod_components.pipelines.request.guided_request import GuidedRequest, noise_levels
+from aiprod_components.pipelines.request.mixins import WithDraft
 from aiprod_components.pipelines.request.video_request import VideoRequest, check_steps
 from aiprod_components.plan import Plan
 from aiprod_components.plugins import Plugins, PluginUse, blaming
@@ -71,7 +73,10 @@ class WithPlugins(VideoRequest, frozen=True):
 
     def plan(self, family: Family, families: Mapping[str, Family] = NO_FAMILIES) -> Plan:
         """Plan the request, and add the stages that it wants. A plugin's pipeline may use the other served `families`."""
-        plan = self._compose(family, families) if isinstance(self, Composed) else self.plan_without_plugin_stages(family)
+        if isinstance(self, Composed):
+            plan = with_format(self._compose(family, families), container=self.output_format, mute=self.mute)
+        else:
+            plan = self.plan_without_plugin_stages(family)
         # A pipeline may have run a stage on its result already. Stages that it has run on an earlier clip still run here.
         done = {step.call.stage for step in steps_since_sampling(plan)}
         for use in self._wanted_stages():
@@ -79,6 +84,8 @@ class WithPlugins(VideoRequest, frozen=True):
                 plan = with_stage(plan, use)
         if isinstance(self, Composed):
             check_watermark(plan, {**families, family.name: family})
+        if isinstance(self, WithDraft) and self.draft:  # finishing refuses nothing, so the draft answers for the finished video
+            plan = replace(plan, losses=self.model_copy(update={"draft": False}).plan(family, families).losses)
         return plan
 
     def plan_without_plugin_stages(self, family: Family) -> Plan:

@@ -88,6 +88,27 @@ def with_stage(plan: Plan, use: StageUse) -> Plan:
     return replace(plan, steps=(*earlier, last, Step(unused(use.stage.name), added)), shape=added.video)
 
 
+def with_format(plan: Plan, *, container: str | None, mute: bool) -> Plan:
+    """Return the plan with another format of its result (None: the same), or without audio. Raises InvalidRequestError."""
+    if (found := find_encoding(plan)) is None:
+        if mute or container not in (None, "mp4"):
+            field = "mute" if mute else "output_format"
+            raise InvalidRequestError(f"{field}: another server encodes the video of {plan.pipeline}; leave it out", field=field)
+        return plan
+    step, encoding = found
+    encoding = replace(encoding, container=container or encoding.container)
+    video = encoding.video
+    is_mp4 = encoding.container == "mp4"
+    if (video.width % 2 or video.height % 2) if is_mp4 else video.num_frames > 1:
+        problem = f"output_format {encoding.container} cannot hold what pipeline {plan.pipeline} makes ({video.describe()})"
+        raise InvalidRequestError(problem, field="output_format", hint="leave it out")
+    if mute or not is_mp4:
+        encoding = replace(encoding, sound=None, kept_audio=None)
+        plan = replace(plan, losses=tuple(loss for loss in plan.losses if loss.field != "mute"))
+    call = replace(step.call, encoding=encoding) if isinstance(step.call, RunPluginStage) else encoding
+    return steps_needed(replace(plan, steps=tuple(replace(each, call=call) if each is step else each for each in plan.steps)))
+
+
 def npy_shape(call: Call[Any]) -> VideoShape | None:
     """Return the shape of a call's result if that is an npy file, else None."""
     encoding = call.encoding if isinstance(call, RunPluginStage) else call

@@ -141,11 +141,7 @@ class DerivedRequests:
             raise InvalidRequestError(f"video {source.id} is a still; send it as input_reference of a new video instead", field="video")
         if source.record.get("output_format") == NPY:
             raise InvalidRequestError(f"video {source.id} is an npy file; make it as mp4 with the same seed, and edit that", field="video")
-        # Length and rate as they were asked for: at a doubled rate the model might not make as many.
-        own = {"size": requested["size"], "num_frames": source.record["num_frames"], "fps": source.record["frame_rate"]}
-        if PLUGINS in source.record and not source.is_draft:  # a plugin's stage may have enlarged the video, and would do so again
-            own["size"] = f"{source.record['width']}x{source.record['height']}"
-        inherited = {name: own[name] for name, others in INHERITED.items() if body.fields.keys().isdisjoint(others)}
+        inherited = {name: value for name, value in _edit_shape(source).items() if body.fields.keys().isdisjoint(INHERITED[name])}
         defaults = {"model": source.family, **inherited, **inherited_options(source)}
         if not body.is_json:
             defaults = {name: value if isinstance(value, str) else json.dumps(value) for name, value in defaults.items()}
@@ -176,6 +172,21 @@ class DerivedRequests:
             return read_counted(file_key(source.output["prefix"], "video"), self._storage, self._charge)
         except MissingArtifactError as error:
             raise NotFoundError(f"the file of video {source.id} does not exist any more", field="video") from error
+
+
+def _edit_shape(source: Job) -> dict[str, object]:
+    """Return the size, length and rate that an edit inherits. Those that are missing follow from the file, as for an upload."""
+    record = source.record
+    delivered = requested_of(source)
+    # Length and rate as they were asked for: at a doubled rate the model might not make as many.
+    length = {"num_frames": record["num_frames"], "fps": record["frame_rate"]}
+    if PLUGINS not in record:
+        return {"size": delivered["size"], **length}
+    # A plugin's stage may have enlarged the video, and would do so again. But what the model made no longer fits a cropped or retimed one.
+    width, height = map(int, str(delivered["size"]).split("x"))
+    has_same_aspect = width * record["height"] == height * record["width"]
+    has_same_duration = abs(delivered["num_frames"] / delivered["fps"] * record["frame_rate"] - record["num_frames"]) < 1
+    return ({"size": f"{record['width']}x{record['height']}"} if has_same_aspect else {}) | (length if has_same_duration else {})
 
 
 def _validate[Model: BaseModel](kind: type[Model], body: Body) -> Model:

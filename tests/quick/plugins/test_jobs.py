@@ -183,3 +183,31 @@ def test_an_edit_of_an_enlarged_video_has_the_same_size(site, tmp_path):
     server = started(tmp_path, ["acme"])
     video = server.make(SHORT | {"size": "64x64", "num_frames": 9})
     assert server.post("/edits", {"video": {"id": video["id"]}, "prompt": "a blue ball"})["size"] == video["size"] == "128x128"
+
+
+RESHAPED = """
+class Fields(BaseModel):
+    reshape: bool = False
+class Reshape(Bare):
+    def run(self, frames, call):
+        yield from (piece[:, :64].repeat_interleave(2, dim=0) for piece in frames)
+reshaped = lambda video, _: replace(video, height=64, num_frames=2 * video.num_frames)
+plugin = Plugin(fields=Fields, stages=[Stage("reshape", Reshape, takes="frames", when=lambda fields: fields.reshape, shape=reshaped)])
+"""
+
+
+def test_an_edit_has_the_length_and_the_aspect_that_a_stage_gave_its_source(site, tmp_path):
+    site.add("acme", RESHAPED)
+    server = started(tmp_path, ["acme"])
+    video = server.make(SHORT | {"size": "128x128", "num_frames": 9, "reshape": True, "mute": True})
+    edit = server.post("/edits", {"video": {"id": video["id"]}, "prompt": "a blue ball"})
+    width, height = map(int, edit["size"].split("x"))
+    assert (video["size"], video["num_frames"]) == ("128x64", 18)
+    assert width / height == pytest.approx(2, abs=0.25)
+    assert edit["num_frames"] >= 17
+
+
+def test_a_draft_is_refused_if_its_finished_video_would_lose_the_audios_timing(site, tmp_path):
+    site.add("acme", RESHAPED)
+    answer = started(tmp_path, ["acme"]).client.post("/v1/videos", json=SHORT | {"size": "64x64", "reshape": True, "draft": True})
+    assert (answer.status_code, answer.json()["error"]["param"]) == (400, "mute")

@@ -9,6 +9,8 @@ from PIL import Image
 
 from aiprod import InvalidRequestError, VideoGenerator, VideoSettings
 from aiprod_components.architectures import make_family
+from aiprod_components.devices.detection import CPU
+from aiprod_components.local import LocalStages, run_plan
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.pipelines.features.moderation import with_moderation_checks
 from deployments.service.parsing.body import Body
@@ -40,10 +42,17 @@ def misspelt(graph):
     return graph.run("brighten", graph.generate("miniature", graph.prompt), amont=2)
 def misplaced(graph):
     return graph.generate("miniature", graph.prompt, amount=2)
+def timed(graph):
+    return graph.generate("miniature/ti2vid_one_stage", graph.prompt, seconds=1, fps=12, **SMALL)
+def drafted(graph):
+    return graph.generate("miniature", graph.prompt, draft=True)
+def overdone(graph):
+    return graph.generate("miniature", graph.prompt, guidance_scale=1000)
+PIPELINES = (animated, by_other, twice, redrawn, retaken, misspelt, misplaced, timed, drafted, overdone)
 plugin = Plugin(
     fields=Fields,
     stages=[Stage("brighten", Brighten, takes="frames", when=lambda fields: fields.amount > 0)],
-    pipelines=[Pipeline(each.__name__, each) for each in (animated, by_other, twice, redrawn, retaken, misspelt, misplaced)],
+    pipelines=[Pipeline(each.__name__, each) for each in PIPELINES],
 )
 """
 
@@ -69,10 +78,46 @@ def test_no_request_loses_a_watermark_between_two_models(read, marked, amount):
     assert read("by_other", marked=["miniature", "other"], amount=amount).plan.other_families == ["other"]
 
 
-@pytest.mark.parametrize(("pipeline", "said"), [("misspelt", "the field amont, which acme lacks"), ("misplaced", "give it to `run`")])
+@pytest.mark.parametrize(
+    ("pipeline", "said"),
+    [("misspelt", "the field amont, which acme lacks"), ("misplaced", "give it to `run`"), ("drafted", "gives draft to `generate`")],
+)
 def test_a_field_that_would_be_ignored_is_refused(read, pipeline, said):
     with pytest.raises(InvalidRequestError, match=said):
         read(pipeline)
+
+
+def test_a_pipeline_is_named_for_a_setting_that_the_client_has_not_sent(read):
+    with pytest.raises(InvalidRequestError, match="pipeline overdone asks miniature: guidance_scale") as refusal:
+        read("overdone")
+    assert refusal.value.field == "pipeline"
+
+
+def test_a_pipeline_can_ask_for_seconds(read):
+    assert read("timed").plan.shape.num_frames == 13  # the miniature makes 1 + a multiple of 4
+
+
+@pytest.mark.parametrize(
+    ("pipeline", "fields", "streams"),
+    [
+        ("timed", {}, ["h264", "aac"]),
+        ("timed", {"mute": True}, ["h264"]),
+        ("timed", {"mute": True, "amount": 0}, ["h264"]),
+        ("twice", {}, ["png"]),
+        ("twice", {"output_format": "webp"}, ["webp"]),
+        ("twice", {"output_format": "mp4"}, ["h264"]),
+    ],
+)
+def test_the_result_has_the_format_and_the_audio_that_the_request_asks_for(read, pipeline, fields, streams):
+    planned = read(pipeline, **fields)
+    video = run_plan(planned.plan, stages=LocalStages(planned.family, device=CPU))
+    with av.open(io.BytesIO(video.data)) as file:
+        assert [stream.codec_context.name for stream in file.streams] == streams
+
+
+def test_an_image_format_is_refused_for_a_pipeline_that_makes_a_video(read):
+    with pytest.raises(InvalidRequestError, match=r"output_format png cannot hold .* 13 frames"):
+        read("timed", output_format="png")
 
 
 def test_a_clip_as_a_reference_brings_its_audio(site):
