@@ -15,7 +15,7 @@ from deployments.batches.erasure import FoundLines, LineEraser
 from deployments.jobs.audit_log import NewAuditEntry
 from deployments.jobs.files import INPUT, OUTPUT, File
 from deployments.jobs.known_names import KnownNames
-from deployments.jobs.traces import ERASED, StoredJob, TenantRecords, with_derived
+from deployments.jobs.personal_data import ERASED, StoredJob, TenantRecords, with_derived
 from deployments.results.erasure import JOBS_AT_ONCE, Eraser
 from deployments.results.index import STEPS, tenant_scope
 from deployments.service.auth import LOCAL_TENANT
@@ -49,7 +49,7 @@ class Erasure:
         self._storage = storage
         self._tenant = tenant
         self._users = frozenset(users)
-        self._traces = TenantRecords(storage.database, tenant)  # database queries for the tenant's data; unrelated to tracing
+        self._records = TenantRecords(storage.database, tenant)
         self._known = KnownNames(storage.database, tenant)  # tells which tenants and end users occur in the database
         self._lines = LineEraser(storage, tenant)  # erases single lines of batches
         self._eraser = Eraser(storage)  # erases jobs with their files and results
@@ -82,7 +82,7 @@ class Erasure:
         selection: dict[str, str | list[str]] = {"tenant": self._tenant, **({"user": ERASED} if self._users else {})}
         act = storage.database.run_deletion(storage.audit_log.add, NewAuditEntry(LOCAL_TENANT, None, "erase", selection))
         if not self._users:
-            storage.database.run_deletion(self._traces.revoke_keys)
+            storage.database.run_deletion(self._records.revoke_keys)
         for _ in range(MAX_PASSES):
             self._erase(found)
             storage.audit_log.record_changed_ids(act, [*found.batches, *found.jobs])
@@ -91,32 +91,32 @@ class Erasure:
         else:
             raise ConflictError("new requests keep coming, so the erasure is not complete; stop their client, and run this again")
         self._eraser.erase_ownerless(tenant_scope(self._tenant))
-        self._traces.forget_users(self._users or self._known.read("user"))
+        self._records.forget_users(self._users or self._known.read("user"))
         if not self._users:
             # No row names the sampler's state of a job that an earlier release has begun.
             storage.artifacts.delete_under(f"{STEPS}{tenant_scope(self._tenant)}")
             # Only now, when a full disk has space again. No server can record the keys once their rows are gone.
             storage.revocations.record(key.id for key in storage.keys.list(self._tenant))
-            self._traces.delete_tenant()
+            self._records.delete_tenant()
         if storage.database.backups is not None:
             storage.database.backups.delete()
 
     def _find(self) -> FoundData:
-        stored = self._traces.read_jobs()
+        stored = self._records.read_jobs()
         if self._users:
             return self._find_of_users(stored)
-        events = self._traces.read_events()
+        events = self._records.read_events()
         self._job_ids |= {*(job.id for job in stored), *events.values()}
         return FoundData(
             jobs=[job.id for job in stored],
-            files=[file.id for file in self._traces.read_files()],
+            files=[file.id for file in self._records.read_files()],
             webhooks=len(events),
-            batches=[batch.id for batch in self._traces.read_batches()],
+            batches=[batch.id for batch in self._records.read_batches()],
         )
 
     def _find_of_users(self, stored: Sequence[StoredJob]) -> FoundData:
         named = {job.id for job in stored if job.user in self._users}
-        self._job_ids = with_derived({*self._job_ids, *named, *self._traces.read_ended(self._users)}, stored)
+        self._job_ids = with_derived({*self._job_ids, *named, *self._records.read_ended(self._users)}, stored)
         theirs = [job for job in stored if job.id in self._job_ids]
         lines = self._lines.find(self._users, self._job_ids)
         media = self._find_media(lines.media, {digest for job in theirs for digest in job.uploads})
@@ -125,7 +125,7 @@ class Erasure:
         return FoundData(
             jobs=[job.id for job in theirs],
             files=[file for file in media if file not in shared],
-            webhooks=sum(job in self._job_ids for job in self._traces.read_events().values()),
+            webhooks=sum(job in self._job_ids for job in self._records.read_events().values()),
             derived=len(theirs) - len(named),
             lines=lines,
             shared_files=shared,
@@ -133,7 +133,7 @@ class Erasure:
 
     def _find_media(self, ids: Collection[str], digests: Collection[str]) -> dict[str, str]:
         """Return the SHA-256 of the tenant's media with these ids or contents. A job has a copy of a file, and not its id."""
-        media = [file for file in self._traces.read_files() if file.purpose not in (INPUT, OUTPUT)]
+        media = [file for file in self._records.read_files() if file.purpose not in (INPUT, OUTPUT)]
         hashed = {file.id: self._hash(file) for file in media if digests or file.id in ids}
         return {file: digest for file, digest in hashed.items() if file in ids or digest in digests}
 
@@ -146,13 +146,13 @@ class Erasure:
         storage = self._storage
         even_if_full = storage.database.run_deletion
         for batch in found.batches:
-            even_if_full(self._traces.delete_batch, batch)
+            even_if_full(self._records.delete_batch, batch)
         storage.artifacts.delete(*map(batch_file_key, found.files))
-        even_if_full(self._traces.delete_files, found.files)
+        even_if_full(self._records.delete_files, found.files)
         self._lines.erase_requests(found.lines)
         self._lines.erase_results(found.lines)
         for job in storage.jobs.live_among(found.jobs):  # one at a time: a heartbeat locks many in any order
             even_if_full(storage.jobs.cancel_all, [job])
-        even_if_full(self._traces.delete_events, self._job_ids)
+        even_if_full(self._records.delete_events, self._job_ids)
         for start in range(0, len(found.jobs), JOBS_AT_ONCE):
             self._eraser.erase(found.jobs[start : start + JOBS_AT_ONCE])

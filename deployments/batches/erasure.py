@@ -17,7 +17,7 @@ from deployments.batches.lines import CHUNK_BYTES, ERASED_LINE, ERASED_MESSAGE, 
 from deployments.batches.results import request_id_of
 from deployments.jobs.batches import Result
 from deployments.jobs.files import INPUT, OUTPUT
-from deployments.jobs.traces import BatchFiles, TenantRecords
+from deployments.jobs.personal_data import BatchFiles, TenantRecords
 from deployments.storage.artifacts import batch_file_key
 from deployments.storage.stores import Storage
 
@@ -47,7 +47,7 @@ class LineEraser:
 
     def __init__(self, storage: Storage, tenant: str) -> None:
         self._storage = storage
-        self._traces = TenantRecords(storage.database, tenant)  # queries for what the tenant has left in the database
+        self._records = TenantRecords(storage.database, tenant)  # queries for what the tenant has left in the database
 
     def find(self, users: Collection[str], job_ids: Collection[str]) -> FoundLines:
         """Find the requests of these end users, and the results of those requests.
@@ -55,12 +55,12 @@ class LineEraser:
         Also find the results of the jobs `job_ids`, which are erased too.
         """
         found = FoundLines()
-        files = self._traces.read_files()
+        files = self._records.read_files()
         # The line numbers of these users' requests, by input file. `_find_requests` also adds them to `found`.
         lines_by_input_file = {file.id: self._find_requests(file.id, users, found) for file in files if file.purpose == INPUT}
         # The same numbers, by the batch's output file and error file. Each result names the line number of its request.
         lines_by_result_file: LineNumbers = {}
-        for batch in self._traces.read_batches():
+        for batch in self._records.read_batches():
             numbers = lines_by_input_file.get(batch.input_file, set())
             lines_by_result_file |= dict.fromkeys(filter(None, (batch.output_file, batch.error_file)), numbers)
             if rows := self._find_rows(batch, numbers, job_ids):
@@ -79,7 +79,7 @@ class LineEraser:
         for batch_id, numbers in found.rows.items():
             self._storage.batches.replace_results(batch_id, [_erased_result(batch_id, number) for number in numbers])
         for file_id, numbers in found.results.items():
-            self._traces.resize_file(file_id, self._rewrite(file_id, numbers, _blank_result))
+            self._records.resize_file(file_id, self._rewrite(file_id, numbers, _blank_result))
 
     def _find_requests(self, file_id: str, users: Collection[str], found: FoundLines) -> set[int]:
         """Add a file's requests to `found`. Return their numbers, with those that an interrupted erasure has overwritten."""

@@ -1,6 +1,5 @@
 """Find and delete the database rows that name a tenant or its end users, when their data must be erased.
 
-"Traces" means the personal data that is left in the database. This module has nothing to do with request tracing.
 `deployments/erasure.py` decides the order of the deletions.
 """
 
