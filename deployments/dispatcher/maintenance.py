@@ -8,6 +8,7 @@ import time
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 
+from aiprod_components.errors import StorageFullError, StoreRefusedError
 from aiprod_components.kernels.freed_memory import return_freed_memory
 from deployments.autoscaling.publisher import LiveWorkPublisher
 from deployments.config.settings import ApiArgs, DispatcherConfig
@@ -28,6 +29,7 @@ REAP_SECONDS = 2.0  # take back jobs whose leases have expired
 SWEEP_SECONDS = 30.0  # delete expired data, and fail jobs that no dispatcher can run
 DELIVERY_SECONDS = 1.0  # deliver webhooks
 REVOCATION_SECONDS = 10.0  # copy revocations of API keys between the database and the artifact store
+REFUSED_SECONDS = 600.0  # the same, after the store has refused it
 CLEARING_SECONDS = 3600.0  # delete files that no database row refers to
 PUBLISHING_SECONDS = 1.0  # publish the pending work for autoscaling; this is the minimum interval
 
@@ -53,6 +55,8 @@ class Maintenance:
         self._telemetry = telemetry
         self._stages = stages
         self._eraser = Eraser(storage)
+        self._revocations = storage.revocations
+        self._revocations_paused_until = 0.0
         families = [family.name for family in args.families]
         self._stranded = StrandedJobs(storage, configured=families)
         self._deliverer = WebhookDeliverer(storage.outbox, Outgoing(args.outgoing), storage.webhook_secret, telemetry.delivered)
@@ -99,7 +103,14 @@ class Maintenance:
         await in_store_thread(self._sweep, seconds=None)
 
     async def synchronize_revocations(self) -> None:
-        await in_store_thread(self._storage.revocations.synchronize, seconds=None)
+        """Record revoked keys in the store. After a refusal, which an operator must mend, wait long instead of filling the log."""
+        if time.monotonic() < self._revocations_paused_until:
+            return
+        try:
+            await in_store_thread(self._revocations.synchronize, seconds=None)
+        except StorageFullError, StoreRefusedError:
+            self._revocations_paused_until = time.monotonic() + REFUSED_SECONDS
+            raise
 
     async def publish(self) -> None:
         """Publish the pending work for autoscaling."""

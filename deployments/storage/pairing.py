@@ -22,7 +22,7 @@ from deployments.jobs.db.database import Database, Upsert
 from deployments.jobs.records import COMPLETED
 from deployments.jobs.tables import database_identity, files, jobs
 from deployments.storage.artifacts import MARKER, ArtifactStore, batch_file_key, file_key
-from deployments.storage.locations import locate_database
+from deployments.storage.locations import is_same_location, locate_database
 from deployments.storage.store_errors import refusal_error
 
 PROBED_FILES = 10  # how many of the newest videos, and of the newest uploads, are looked for in the store
@@ -133,7 +133,7 @@ class Pairing:
         return locate_database(self._database, store_folder=self._artifacts.folder, data_folder=self._data_folder)
 
     def _is_elsewhere(self, marker: Marker) -> bool:
-        return bool(marker.location) and marker.location.isdisjoint(self._locate())
+        return bool(marker.location) and not is_same_location(marker.location, self._locate())
 
     def _describe_copy(self) -> str:
         return f"the job database {self._database.name} is a copy of the one that the artifact store {self._artifacts.url} belongs to"

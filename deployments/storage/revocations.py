@@ -20,6 +20,7 @@ class Revocations:
         self._database = database
         self._keys = keys
         self._artifacts = artifacts
+        self._recorded: set[str] | None = None  # the ids that are known to have a record; None until `synchronize` has listed them
 
     def record(self, key_ids: Iterable[str]) -> None:
         """Write the records of some keys. A command must first check that the store is the database's."""
@@ -36,6 +37,14 @@ class Revocations:
         return recorded
 
     def synchronize(self) -> None:
-        """Apply the records, and write the missing ones: an earlier release writes none, nor does a command without the store."""
-        recorded = self.apply()
-        self.record(self._keys.read_ids(is_revoked=True) - recorded)
+        """Apply the records, and write the missing ones: an earlier release writes none, nor does a command without the store.
+
+        Only the first call that succeeds lists the records, since a restore needs a new start. Without keys, the store is not asked.
+        """
+        if self._recorded is None:
+            if not self._keys.has_any():
+                return
+            self._recorded = self.apply()
+        missing = self._keys.read_ids(is_revoked=True) - self._recorded
+        self.record(missing)
+        self._recorded |= missing

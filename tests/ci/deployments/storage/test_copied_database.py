@@ -126,5 +126,7 @@ def test_a_server_starts_where_postgresql_hides_its_identifier(postgres, tmp_pat
     execute(postgres, "REVOKE EXECUTE ON FUNCTION pg_control_system() FROM PUBLIC", database="hardened")
     site = Site(tmp_path / "data", database=postgres.url("hardened").replace("postgres@", "restricted@"))
     site.start()
+    site.stop()
+    assert Site(site.folder, database=postgres.url("hardened")).run("storage", "adopt").exit_code == 0  # as a user who sees it
     site.start()
     site.stop()

@@ -80,3 +80,19 @@ def test_a_database_that_has_lost_the_store_revokes_no_key_of_its_successor(site
     successor.start()
     assert accepts(successor, secret)
     successor.stop()
+
+
+def test_a_running_server_asks_the_store_only_for_a_new_revocation(site, monkeypatch):
+    asked = []
+    for name in ("keys_under", "put"):
+        method = getattr(ArtifactStore, name)
+        monkeypatch.setattr(ArtifactStore, name, lambda *args, name=name, method=method: (asked.append(name), method(*args))[1])
+    revocations = site.api.storage.revocations
+    revocations.synchronize()
+    assert asked == []
+    _, key_id = create_key(site)
+    revocations.synchronize()
+    site.api.storage.keys.revoke(key_id)
+    revocations.synchronize()
+    revocations.synchronize()
+    assert asked == ["keys_under", "put"]
