@@ -54,7 +54,7 @@ class KnownStages:
         self._stages = {name: stages_of(family) for name, family in families.items()}
         self._handles: dict[str, dict[str, DeploymentHandle]] = {}
         # By family: the value of `StageAvailability.shared_apps` when the handles were looked up. A change requires new handles.
-        self._hosts: dict[str, dict[str, str]] = {}
+        self._shared_apps: dict[str, dict[str, str]] = {}
         self._started: set[str] = set()  # the stages that have been seen serving
 
     async def get(self) -> StageAvailability:
@@ -80,13 +80,13 @@ class KnownStages:
     def _query_availability(self) -> StageAvailability:
         survey = self._cluster.survey()
         for family in self._stages.keys() & survey.applications.keys():
-            shared_apps = survey.hosts_of(family, self._stages[family])
-            if shared_apps != self._hosts.get(family):  # it is new, or was deployed in another form
+            shared_apps = survey.shared_apps_of(family, self._stages[family])
+            if shared_apps != self._shared_apps.get(family):  # it is new, or was deployed in another form
                 self._handles.pop(family, None)
-                self._hosts.pop(family, None)
+                self._shared_apps.pop(family, None)
                 with suppress(UnavailableError):  # its application is still being built
                     self._handles[family] = self._cluster.find_stages(family, stages=self._stages[family], shared_apps=shared_apps)
-                    self._hosts[family] = shared_apps
+                    self._shared_apps[family] = shared_apps
         stage_ids = {f"{family}.{stage}": family for family, stages in self._stages.items() for stage in stages}
         there = {stage_id for stage_id in survey.serving | survey.loading if stage_ids.get(stage_id) in self._handles}
         self._started |= there & survey.serving

@@ -50,7 +50,7 @@ class Survey:
         """Return the deployment that serves a FAMILY.STAGE."""
         return f"{self.shared_apps[stage_id]}.{SHARED}" if stage_id in self.shared_apps else stage_id
 
-    def hosts_of(self, family: str, stages: Iterable[str]) -> dict[str, str]:
+    def shared_apps_of(self, family: str, stages: Iterable[str]) -> dict[str, str]:
         """Return the application of each of these stages that is in a shared process."""
         shared_apps = {stage: self.shared_apps.get(f"{family}.{stage}") for stage in stages}
         return {stage: host for stage, host in shared_apps.items() if host}
@@ -70,7 +70,7 @@ def build_survey(applications: Mapping[str, Any], nodes: Sequence[Mapping[str, A
     """Read applications as Serve describes them, and nodes as Ray does."""
     deployments = {f"{name}.{each}": details for name, app in applications.items() for each, details in app["deployments"].items()}
     reasons = dict(find_unplaced(applications, nodes, now=now))
-    shared_apps = _hosts(applications)
+    shared_apps = _shared_apps(applications)
     shared = {stage_id: f"{host}.{SHARED}" for stage_id, host in shared_apps.items()}  # the deployment of each stage in a shared process
     shared = {stage_id: name for stage_id, name in shared.items() if name in deployments}
     deployments |= {stage_id: deployments[name] for stage_id, name in shared.items()}
@@ -102,7 +102,7 @@ def build_survey(applications: Mapping[str, Any], nodes: Sequence[Mapping[str, A
     )
 
 
-def _hosts(applications: Mapping[str, Any]) -> dict[str, str]:
+def _shared_apps(applications: Mapping[str, Any]) -> dict[str, str]:
     """Read from the deployed configs which application has which FAMILY.STAGE in a shared process."""
     configs = {name: app.get("deployed_app_config") or {} for name, app in applications.items() if app["status"] != "DELETING"}
     shared = {name: config.get("args") or {} for name, config in configs.items() if config.get("import_path") == SHARED_BUILDER}
