@@ -92,7 +92,7 @@ def _without_paths(value: Any) -> Any:
     if isinstance(value, Secret | SecretStr | SecretBytes):
         return _without_paths(value.get_secret_value())
     if isinstance(value, BaseModel):
-        return [type(value).__name__, _without_paths(dict(value))]
+        return [type(value).__name__, _without_paths(dict(iter(value)))]  # `iter`: it may have a field named `keys`
     if is_dataclass(value) and not isinstance(value, type):
         return _without_paths(asdict(value))
     if isinstance(value, dict):

@@ -169,7 +169,7 @@ def running_server(
         for family in families:
             family.pull()  # after all that can refuse the start; here it shows its progress, and has no limit of time
         path = Path(folder) / "serve_config.yaml"
-        path.write_text(yaml.safe_dump(settings.content))
+        path.write_text(yaml.safe_dump(settings.content, sort_keys=False))  # the order of plugins and of their options matters
         options = ["--dashboard"] if dashboard else []
         progress = Path(folder) / "progress"
         progress.touch()

@@ -123,7 +123,9 @@ def drop_blanks(body: Body) -> Body:
 
 def restore_blanks(body: Body, *, names: Container[str]) -> Body:
     """Undo `drop_blanks` inside the values of some fields. In a plugin's field, `{}` or an empty text may have a meaning."""
-    return replace(body, fields=body.fields | {name: value for name, value in body.with_blanks.items() if name in names})
+    restored = {name: value for name, value in body.with_blanks.items() if name in names}
+    others = {name: value for name, value in body.with_blanks.items() if name not in names}
+    return replace(body, fields=body.fields | restored, with_blanks=others)
 
 
 def drop_unknown_empty(body: Body, *, known: Container[str]) -> Body:

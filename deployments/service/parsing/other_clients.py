@@ -17,7 +17,7 @@ from aiprod_components.families.base import NO_ACCELERATION, REGULAR_ACCELERATIO
 from aiprod_components.lora.description import LoraFile
 from aiprod_components.lora.names import expand_pair_name
 from aiprod_components.pipelines import pipelines_of
-from deployments.service.parsing.body import Body, check_count, drop_blanks, parse_text, whole_numbers
+from deployments.service.parsing.body import Body, check_count, drop_blanks, parse_text, restore_blanks, whole_numbers
 from deployments.service.parsing.uploads import MEDIA_NAMES
 
 # vLLM-Omni and SGLang send a LoRA as an object in the field `lora`. These are its possible keys for the name, path and scale.
@@ -70,10 +70,12 @@ class Wrapper:
     """A rule for a field that wraps other fields: they are moved to the top level of the body."""
 
     def apply(self, name: str, value: Any, rest: Body) -> Body:
-        for field, inner in drop_blanks(Body(_read_object(value, field=name))).fields.items():
+        wrapped = drop_blanks(Body(_read_object(value, field=name), is_json=True))
+        for field, inner in wrapped.fields.items():
             rest = _add(rest, field, inner, source=f"{name}.{field}")
         check_count(rest.fields)
-        return rest
+        with_blanks = {field: inner for field, inner in wrapped.with_blanks.items() if field in wrapped.fields or field not in rest.fields}
+        return replace(rest, with_blanks={**with_blanks, **rest.with_blanks})
 
 
 @dataclass(frozen=True)
@@ -361,6 +363,8 @@ def translate(body: Body, *, keep: Container[str] = ()) -> Body:
     """
     body = drop_blanks(body)
     for name, rule in FIELDS.items():
+        if isinstance(rule, Wrapper) and isinstance(body.with_blanks.get(name), dict):  # it may hold only a plugin's `{}`
+            body = restore_blanks(body, names=(name,))
         if name in body.fields and name not in keep and not isinstance(rule, ByModel):
             with errors_as_sent(body):
                 body = rule.apply(name, body.fields[name], _without(body, name))

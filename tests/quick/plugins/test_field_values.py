@@ -73,10 +73,15 @@ def test_a_value_arrives_as_it_was_sent(server, field, sent, seen):
     assert seen_by_stage(server, json=SHORT | {field: sent})[field] == seen
 
 
-def test_a_form_keeps_empty_objects_and_texts_that_look_like_numbers(server):
-    form = {name: str(value) for name, value in SHORT.items()} | {"space": "709", "title": "1984", "tags": "{}"}
+def test_a_value_arrives_from_inside_another_servers_wrapper(server):
+    assert seen_by_stage(server, json=SHORT | {"extra_params": {"tags": {}}})["tags"] == {}
+
+
+@pytest.mark.parametrize("title", ["1984", "[Music]"])
+def test_a_form_keeps_empty_objects_and_texts_that_look_like_json(server, title):
+    form = {name: str(value) for name, value in SHORT.items()} | {"space": "709", "title": title, "tags": "{}"}
     seen = seen_by_stage(server, data=form)
-    assert (seen["space"], seen["title"], seen["tags"]) == ("709", "1984", {})
+    assert (seen["space"], seen["title"], seen["tags"]) == ("709", title, {})
 
 
 def test_a_batchs_cell_stays_text_for_an_enum_of_texts(server):

@@ -60,6 +60,7 @@ def test_an_option_counts_by_its_value_wherever_that_comes_from(site, monkeypatc
     from pydantic import SecretStr
     class Options(BaseModel):
         gain: int = Field(default_factory=lambda: int(os.environ["ACME_GAIN"]))
+        keys: list[str] = []
         token: SecretStr = Field(default_factory=lambda: SecretStr(os.environ["ACME_TOKEN"]))
     plugin = Plugin(options=Options)
     """
