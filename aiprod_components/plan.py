@@ -25,7 +25,7 @@ class Ref[T]:
 
 @dataclass(frozen=True)
 class AsFootage(Ref[Any]):
-    """A reference to a video that an earlier step encodes. The call gets it as if it had been uploaded."""
+    """A reference to a video file that an earlier step makes. The call gets it as `Footage`, the type of an uploaded video."""
 
     has_audio: bool = False
 

@@ -30,7 +30,7 @@ from aiprod_components.values import Footage, InputImage, VideoShape
 META = torch.device("meta")
 # The tensor methods that read a tensor's values. They would fail on the meta device, where tensors have no values.
 VALUE_READERS = ("cpu", "item", "tolist", "__bool__", "__int__", "__float__", "__index__", "equal", "allclose")
-# A small dummy call comes from this pipeline, if the family has it. Calls of stage 2 need the family's default pipeline.
+# Small dummy calls are planned with this pipeline if possible. It has no upsampler or refiner, so those use the default pipeline.
 ONE_STAGE_PIPELINE = "ti2vid_one_stage"
 UPLOAD_SIDE = 64  # width and height of a dummy image, in pixels
 SAMPLE_RATE = 16_000  # of dummy audio

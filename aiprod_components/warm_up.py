@@ -34,10 +34,10 @@ def warm_up(family: Family, name: str, stage: Any, *, device: torch.device) -> N
     compiles = name in SAMPLING_STAGES and getattr(family.options, "compile", False)
     if device.type == "cpu" and not compiles:  # a CPU has no kernels to load
         return
-    # The dummy call's inputs are shaped by a copy of the model without weights. Remote models and untuned pipelines have none.
+    # The shapes of the dummy inputs come from the outline, a copy of the model without weights. Remote and generic models have none.
     if family.architecture.outline is None:
         return
-    if name in family.plugins.stage_names:  # we know no request that a plugin accepts; its class can warm itself up
+    if name in family.plugins.stage_names:  # a plugin's valid inputs are unknown here, so it must warm itself up
         return
     # Without its weights, no request can use this stage. The upsampler and the refiner are usable only together.
     if family.missing_for(REFINING_STAGES if name in REFINING_STAGES else [name]):

@@ -14,13 +14,13 @@ from deployments.head.stoppable import UnhealthyAfterShutdown
 
 
 class FamilyRoot(UnhealthyAfterShutdown):
-    """Makes the `stages` part of a family's application. It runs nothing, since that would bypass moderation, quotas and usage."""
+    """Takes the stages' handles, so that Serve deploys the stages. It refuses requests, which would bypass moderation and quotas."""
 
     def __init__(self, family: str, **stages: DeploymentHandle) -> None:
         self._family = family
 
     async def generate(self, *args: object, **options: object) -> NoReturn:
-        """Tell a caller who has taken the model's handle which one to take."""
+        """Raise an error that tells the caller to use the API's handle instead."""
         hint = f'call serve.get_app_handle("{API}"), with VideoSettings(model="{self._family}")'
         raise InvalidRequestError(f"the application {self._family} takes no requests", hint=hint)
 

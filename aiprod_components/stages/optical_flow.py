@@ -41,16 +41,15 @@ from aiprod_components.values import Video
 # A tile's max side and its overlap. Both count positions of RAFT's feature map; a position is `STRIDE` pixels wide.
 LARGEST_TILE = 64
 OVERLAP = 16
-# The max number of comparisons in one batch. The largest tile needs this many: it has side**2 positions, and each is
-# compared with side**2 positions.
-MATCHES_AT_ONCE = LARGEST_TILE**4
-MATCHED_PIXELS = 384**2  # frames are downscaled to at most this many pixels for AIPROD's own network
+# One batch may compare as many pairs of positions as the largest tile does: its side**2 positions with the next frame's side**2.
+MAX_COMPARISONS_PER_BATCH = LARGEST_TILE**4
+MAX_INPUT_PIXELS = 384**2  # larger frames are downscaled for AIPROD's own network
 OWN_UPDATES = 6  # RAFT iterations of AIPROD's own network; more iterations do not improve the refined flow
 HALVINGS = 3  # `refine_flow` starts at a coarse scale: the network's input frames, halved this many times
 PAIRS_AT_ONCE = 16  # max pairs of frames in one batch
 # The slices of a clip that are the source and the target frames: for forward flow, then for backward flow.
 FRAME_PAIR_SLICES = ((slice(None, -1), slice(1, None)), (slice(1, None), slice(None, -1)))
-DRAWN_AT_ONCE = 16  # frames that are rendered at a time
+FRAMES_RENDERED_AT_ONCE = 16
 # Following the forward flow and then the backward flow should lead back to the same pixel. If it misses by more than an
 # absolute plus a relative tolerance, the pixel is occluded (Sundaram et al. 2010).
 OCCLUSION_TOLERANCE = 0.5
@@ -112,7 +111,7 @@ class FlowEstimator:
         side = LARGEST_TILE if self._is_published else max(height, width, LARGEST_TILE)  # which is the whole frame
         tiles = _cut_frame(height, width, side=side)
         positions = tiles[0].weights.numel() // STRIDE**2
-        at_once = min(max(MATCHES_AT_ONCE // positions**2, 1), PAIRS_AT_ONCE)
+        at_once = min(max(MAX_COMPARISONS_PER_BATCH // positions**2, 1), PAIRS_AT_ONCE)
         moments = [slice(first, first + at_once) for first in range(0, count - 1, at_once)]
 
         def estimate_tiles() -> Iterator[Tensor]:
@@ -187,9 +186,9 @@ def _blend_tiles(found: Iterator[Tensor], *, shape: Sequence[int], moments: Sequ
 
 
 def _halved(frames: Float[Tensor, "T 3 H W"]) -> list[Tensor]:
-    """Return the frames halved until they have at most `MATCHED_PIXELS`, and at each size before; the smallest first."""
+    """Return the frames halved until they have at most `MAX_INPUT_PIXELS`, and at each size before; the smallest first."""
     sizes = [frames]
-    while math.prod(sides := sizes[0].shape[2:]) > MATCHED_PIXELS:
+    while math.prod(sides := sizes[0].shape[2:]) > MAX_INPUT_PIXELS:
         half = [math.ceil(side / 2 / STRIDE) * STRIDE for side in sides]
         sizes.insert(0, F.interpolate(sizes[0], size=half, mode="bilinear", antialias=True))
     return sizes
@@ -240,8 +239,8 @@ def _images(call: DrawFlow, progress: Progress) -> Iterator[UInt8[Tensor, "1 t H
     done = 0
     image = torch.empty(0)
     for flow in cast(tuple[OpticalFlow, ...], call.flows):
-        for first in range(0, flow.forward.shape[1], DRAWN_AT_ONCE):
-            part = slice(first, first + DRAWN_AT_ONCE)
+        for first in range(0, flow.forward.shape[1], FRAMES_RENDERED_AT_ONCE):
+            part = slice(first, first + FRAMES_RENDERED_AT_ONCE)
             hidden = None if flow.hidden is None else flow.hidden[:, part]
             image = draw_flow(flow.forward[:, part], frame_rate=call.video.frame_rate, hidden=hidden)
             yield image

@@ -1,6 +1,6 @@
 """Run a plugin's stage: hand it latents, frames or a file, and check what it returns.
 
-The plugin's class knows nothing of plans, devices' copies or encoders. The classes here give it the interface of every other stage.
+The classes here wrap the plugin's class in the usual stage interface. They copy tensors to and from the device, and encode the video.
 """
 
 import hashlib
@@ -55,7 +55,7 @@ class StageCall:
 
 
 class PluginStage:
-    """Holds an instance of a plugin's class. Its weights are found and offloaded like those of any stage."""
+    """Holds an instance of a plugin's class. Its weights can be offloaded to RAM like those of any stage."""
 
     def __init__(self, name: str, family: Family, *, device: torch.device) -> None:
         use, declared = family.plugins.find_stage(name)

@@ -39,7 +39,7 @@ class HeadReport:
     """Holds what Ray's head has answered about the cluster. This is an input of the reports."""
 
     survey: Survey = field(default_factory=Survey)  # the state of the applications, deployments and replicas
-    weights: Mapping[str, Mapping[str, StageWeights]] = field(default_factory=dict)  # their fingerprints, by family, then by stage
+    weights: Mapping[str, Mapping[str, StageWeights]] = field(default_factory=dict)  # weight fingerprints, by family and stage
     is_draining: bool = False  # whether an operator has told the dispatchers to claim no more jobs
 
 

@@ -1,7 +1,7 @@
 """Answer the calls that users' programs make through a Serve handle: `serve.get_app_handle("api").generate.remote(…)`.
 
-Each call makes an ordinary job, as `POST /v1/videos/sync` does. Ray sends a result or an error to the caller by its class's
-name. None of these classes is in `deployments`, since the caller may have a package of that name itself.
+Each call makes an ordinary job, as `POST /v1/videos/sync` does. Ray pickles results and errors, so the caller must import their
+classes. These classes must stay outside `deployments`, because the caller may have its own package of that name.
 """
 
 import asyncio
@@ -31,7 +31,7 @@ from deployments.service.videos import VideoService
 from deployments.telemetry.traces import request_span
 
 PROTOCOL = "handle"  # the label of these calls in the metrics
-MAX_READS = 2  # files that are read at once; each is in memory as a whole, until Ray has put it into the object store
+MAX_CONCURRENT_READS = 2  # limits memory: a video file is held whole until Ray has put it into the object store
 # The class of the error that a caller gets, by the code of its job's error. Any other code gives VideoFailedError.
 ERROR_BY_CODE: dict[str, type[AiprodError]] = {
     kind.code: kind for kind in vars(errors).values() if isinstance(kind, type) and issubclass(kind, AiprodError) and "code" in vars(kind)
@@ -39,11 +39,11 @@ ERROR_BY_CODE: dict[str, type[AiprodError]] = {
 
 
 class HandleCalls:
-    """Makes videos for callers inside the cluster. If the server has API keys, they need one too: it names their tenant."""
+    """Makes videos for callers inside the cluster. If the server has API keys, these callers need a key too, to identify their tenant."""
 
     def __init__(self, service: VideoService) -> None:
         self._service = service
-        self._reads = asyncio.Semaphore(MAX_READS)
+        self._reads = asyncio.Semaphore(MAX_CONCURRENT_READS)
 
     async def generate(
         self, prompt: str, settings: VideoSettings = VideoSettings(), *, api_key: str | None = None, idempotency_key: str | None = None

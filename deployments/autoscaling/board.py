@@ -22,8 +22,8 @@ from deployments.telemetry.logs import logger
 log = logger(__name__)
 
 GONE_SECONDS = 30.0  # a deployment without a post for this long counts as deleted
-# A needed deployment is overdue if it has had no replica for this many times the config's `start_seconds`. Its GPU may
-# have been lost with a node, so the other deployments then free a GPU for it.
+# A deployment that jobs need is "overdue" once it has had no replica for OVERDUE_STARTS * `start_seconds` (a replica's
+# start time). Its GPU may have been lost with a node, so the other deployments then free a GPU for it.
 OVERDUE_STARTS = 10
 MAX_STARTUP_WAIT_SECONDS = 600.0  # max time that a new cluster's other applications wait for a deployment's first replicas
 # If an overdue deployment does not start even on a GPU that was freed for it, the deployment is probably broken.

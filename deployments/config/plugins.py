@@ -1,4 +1,4 @@
-"""Read the arg `plugins` of a config that is meant for other machines. This one may lack the plugins' files, or the plugins."""
+"""Read which plugins a config names, on a machine that will not serve the config and so may lack the plugins or their files."""
 
 import json
 from collections.abc import Mapping
@@ -15,7 +15,7 @@ Args = Mapping[str, Any]  # a family's args
 
 
 def unchecked_plugins(args: Args) -> Plugins:
-    """Return a family's plugins with their options, without looking for the files that these name."""
+    """Return a family's plugins with their options, without checking that the files named in the options exist."""
     named = read_names(args.get("plugins"))
     return Plugins(tuple(PluginUse.of(name, options) for name, options in named.items()))
 
@@ -26,9 +26,9 @@ def uninstalled_plugins(args: Args) -> list[str]:
 
 
 def plugin_paths(args: Args) -> dict[str, Path]:
-    """Return the files and folders that the args give to plugins, by their place in the args, such as `plugins.acme.weights`.
+    """Return the files and folders that plugin options name, keyed by the option, such as `plugins.acme.weights`.
 
-    Defaults of options are left out, since they come with the plugin. So is a plugin that cannot be loaded; building the family says why.
+    Default paths are left out, since their files come with the plugin. A plugin that fails to load is skipped, and reported elsewhere.
     """
     paths: dict[str, Path] = {}
     for use in unchecked_plugins(args):

@@ -48,11 +48,11 @@ class _Strict(BaseModel):
 
 
 def _check_stages(named: list[str] | None, plugins: Iterable[object]) -> list[str] | None:
-    """Refuse a name that is no stage. `plugins` has each family's arg of that name."""
+    """Check that each name in `named` is a built-in stage or a plugin's stage. `plugins` has each family's `plugins` setting."""
     if others := [stage for stage in named or () if stage not in STAGES]:
         added = [stages_added_by(each) for each in plugins]
         known = [*STAGES, *(stage for stages in added for stage in stages or ())]
-        # If a plugin cannot be loaded, its stages are unknown. Building its family then says why.
+        # None in `added` means that a plugin failed to load. Its stages are then unknown, so no name is refused.
         if None not in added and (unknown := [stage for stage in others if stage not in known]):
             raise ValueError(f"{unknown[0]} is no stage; the stages are {', '.join(dict.fromkeys(known))}")
     return named

@@ -44,6 +44,6 @@ def plan_job(job: Job, *, args: ApiArgs, families: Mapping[str, Family], storage
     plan = add_moderation_steps(unmoderated_plan, request, args=args)
     if not job.extended_from:
         return PlannedJob(job, plan, ())
-    # The earlier video's chunks are found among the decoder's inputs, where a plugin's stage would stand in their place.
-    models_plan = plan_video(request, family=family, families=families, with_plugin_stages=False) if family.plugins else plan
-    return PlannedJob(job, plan, source_chunks(models_plan, request, family))
+    # `source_chunks` needs a plan in which the sampling steps feed the decoder, and the decoder is last. So leave out plugin stages.
+    plain_plan = plan_video(request, family=family, families=families, with_plugin_stages=False) if family.plugins else plan
+    return PlannedJob(job, plan, source_chunks(plain_plan, request, family))

@@ -33,8 +33,8 @@ LONG_AGO = float("-inf")  # a time that makes a cached value count as expired
 def stage_to_ask(stages: Container[str]) -> str:
     """Return the stage to ask for the family's fingerprint.
 
-    That is the text encoder, which has capacity to spare. A model that runs on remote servers has only the stage `engine`,
-    and one on the generic path may encode prompts in its denoiser.
+    That is usually the text encoder, which has capacity to spare. Some models have no such stage. A remote model is asked
+    through `engine`, and a model whose denoiser encodes the prompts through `vae_decoder`.
     """
     return next((stage for stage in ("engine", "text_encoder", "vae_decoder") if stage in stages), "text_encoder")
 

@@ -1,7 +1,7 @@
 """Fail queued jobs that have waited too long for a model or stage that this cluster lacks.
 
-Another cluster may share the queue and have the missing model or stage, as during an upgrade. So the jobs that need
-a model or stage are not failed while one such job is running anywhere, or has recently completed.
+Another cluster may share the queue and have the missing model or stage, as during an upgrade. A job that needs it and is
+running, or has recently completed, is a sign of such a cluster. The waiting jobs are then not failed.
 
 A model or stage counts as missing only from the moment when this dispatcher notices it. So a server that was stopped for
 days fails no job at its start.

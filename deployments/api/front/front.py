@@ -27,8 +27,7 @@ from deployments.service.file_ranges import FileRange
 ANONYMOUS = "no valid key"
 LINK_VIEWERS = "signed links"
 PREFLIGHTS = "preflights"
-# The names that `Front.tenant_of` can return on a server without API keys. That method puts "tenant " before a tenant's
-# name, and the only tenant of such a server is named "local".
+# All results that `Front.tenant_of` can have on a server without API keys, whose only tenant is named "local".
 KEYLESS_TENANTS = (ANONYMOUS, "tenant local")
 READ_SECONDS = 30.0  # timeout for an ingress to read one part of a file that is being downloaded
 REPORT_SECONDS = 1.0  # how often the counts of refused requests are sent to an ingress, which keeps the metrics

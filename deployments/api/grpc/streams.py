@@ -37,7 +37,7 @@ async def create_each(
 ) -> AsyncGenerator[pb.CreateVideosResponse]:
     """Create a video for each request, and yield the results in the order of the requests.
 
-    If the server is too busy for a request, the request is retried until it passes. Before the first retry, the client
+    If the server is too busy for a request, the request is retried until it is accepted. Before the first retry, the client
     gets a response with `waiting` set.
     """
     index = 0
