@@ -56,7 +56,7 @@ def count_dropped_frames(times: list[float], rate: float) -> int:
 
 
 def _displayed_times(times: list[float]) -> list[float]:
-    """Drop the packets of VP8 that are never shown, which have the time of a neighbour."""
+    """Drop each timestamp that (almost) repeats the previous one. VP8 has such timestamps for frames that are never shown."""
     return [times[0], *(time for before, time in pairwise(times) if time - before > MAX_ROUNDING_SECONDS)]
 
 

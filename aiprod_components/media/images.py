@@ -34,7 +34,7 @@ def guess_pixels(given: InputImage | Input[Video]) -> int:
 
 
 def check_image(data: bytes, *, field: str) -> InputImage:
-    """Check an uploaded image by decoding it. Raises InvalidMediaError naming the field and the way out."""
+    """Check an uploaded image by decoding it. Raises InvalidMediaError, which names the request's `field` and says how to fix the file."""
     task = image_task(data, field=field)
     with read_in_sandbox([task], limits=CHECK_LIMITS) as answers:
         return image_from_answer(task, answers)

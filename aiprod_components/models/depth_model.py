@@ -48,7 +48,7 @@ class DepthModel:
 
 @lru_cache(maxsize=1)
 def load_depth_model(folder: Path, device: torch.device) -> DepthModel:
-    """Load model and image processor from local files. Raises CheckpointError naming the folder and the way out."""
+    """Load the model and its image processor from a local folder. Raises CheckpointError if the folder is unusable."""
     from transformers import AutoImageProcessor, AutoModelForDepthEstimation
 
     check_as_hashed(folder)

@@ -55,7 +55,7 @@ class LazyTensor(Tensor):
 
 
 def open_lazily(file: TensorFile) -> dict[str, LazyTensor]:
-    """Return a file's tensors without reading them. Reads raise what those of the file do."""
+    """Return a file's tensors without reading them. Reading one later raises the same errors as `TensorFile.read`."""
     outlines = {key: torch.empty(shape, dtype=file.dtype_of(key), device="meta") for key, shape in file.shapes.items()}
     return {key: _lazy(outline, partial(file.read, key), is_stored=True) for key, outline in outlines.items()}
 

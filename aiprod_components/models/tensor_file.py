@@ -36,10 +36,10 @@ LONGEST_HEADER = 100_000_000  # max header size in bytes, as in safetensors
 # A tensor of at least this size is read into memory that `mmap` allocates, without mapping any file. Unlike the heap, such
 # memory returns to the system once it is freed.
 MIN_MAPPED_BYTES = 1 << 20
-# To find a gap, this many bytes at each end of a tensor are tested for zeros. Trained weights never have so many by chance.
+# To find a download's gaps, this many bytes at each end of a tensor are tested. In trained weights, they are never all zero by chance.
 PROBE_BYTES = 64
-# A matrix may pad its rows with zeros, which are no gap. Zeros count as padding if the row before them ends in this many
-# zero bytes too. These bytes hold at least one value of any dtype.
+# Zeros at the end of a matrix may be the padding of its rows, and not a gap. They count as padding if the previous row
+# also ends in at least this many zero bytes, which is the size of the largest dtype.
 ROW_END_BYTES = 8
 
 

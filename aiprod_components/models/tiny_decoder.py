@@ -28,7 +28,7 @@ from aiprod_components.models.tiny_decoder_file import BLOCKS, LEVELS, SAFETENSO
 Planes = Float[Tensor, "_frames _channels _height _width"]  # the feature maps of a batch of frames
 Past = dict[nn.Module, Tensor]  # the last input frame of each block, carried over to the next latent frame
 
-LATENT_LIMIT = 3.0  # the forms `base` and `wide` squash latents to plus or minus this
+LATENT_LIMIT = 3.0  # the forms `base` and `wide` soft-clamp latents to plus or minus this, with tanh
 GROUP_WIDTH = 64  # channels per group in the grouped convolutions of the form `wide`
 
 
@@ -50,9 +50,10 @@ def _block(form: Form, width: int) -> nn.Sequential:
 
 
 class _Level(nn.Module):
-    """One level of the decoder: residual blocks, then upsampling in time (`grow`) and in space (`widen`).
+    """One level of the decoder: residual blocks, then temporal and spatial upsampling (spatial first in the form `super`).
 
-    The form `super` upsamples in space first.
+    `grow` is the temporal upsampling's convolution, which makes `time_factor` frames from each frame.
+    `widen` is the spatial upsampling's convolution. It also changes the number of channels from `width` to `next_width`.
     """
 
     def __init__(self, form: Form, width: int, next_width: int, *, time_factor: int) -> None:
@@ -77,7 +78,7 @@ class _Level(nn.Module):
             x = x if self._is_super else x.relu_()
         if self._is_super:
             x = rearrange(self.widen(x).relu_(), "n (c y x) h w -> n (h y) (w x) c", y=2, x=2).movedim(-1, 1)
-        # TAEHV enlarges before it grows. Since `grow` sees single pixels, this order gives the same with a quarter of the work.
+        # TAEHV interpolates before `grow`. Since `grow` is a 1 x 1 convolution, our order gives the same with a quarter of the work.
         return rearrange(self.grow(x), "(t b) (f c) h w -> (t f b) h w c", b=clips, f=self._time_factor).movedim(-1, 1)
 
     def finish(self, x: Planes) -> Planes:

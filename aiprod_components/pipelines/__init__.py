@@ -25,7 +25,7 @@ from aiprod_components.pipelines.request.field_types import AudioGuidance, LoraC
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.pipelines.with_plugins import derive_classes
 
-# The built-in pipelines by name. `request_classes` has those of a family with plugins.
+# The built-in pipelines by name. To include what a family's plugins add, call `request_classes`.
 PIPELINES: dict[str, type[VideoRequest]] = {each.name: cast(Any, load_code(each.code)) for each in BUILT_IN.pipelines}
 # If a request names no pipeline, its fields select one: a request with `keyframes` gets "keyframe_interpolation".
 # The first matching entry wins. A field selects nothing if the family's default pipeline accepts that field too.

@@ -30,13 +30,13 @@ from aiprod_components.pipelines.request.video_request import MediaByField, chec
 from aiprod_components.plan import PlanBuilder
 from aiprod_components.values import Footage, InputAudio, LatentGrid, Loss, VideoShape
 
-MAX_NUMBER = 100_000  # bounds a whole number of unknown meaning, since it may size a tensor or a loop
-MAX_LISTED_NUMBER = 1000  # bounds one in a list; schedulers have this many timesteps
-MAX_ITEMS = 200  # of a list
-MAX_TILES = 64  # along one side
-LATENT_LENGTHS = ("history_sizes", "chunk_partition")  # lists of numbers of latent frames, which add up
-# A parameter with one of these names gets the field PREFIX + NAME, because the name means something else in a request.
-API_NAMES = (
+MAX_INTEGER = 100_000  # for an integer parameter of unknown meaning, which may set the size of a tensor or a loop
+MAX_INTEGER_IN_LIST = 1000  # for an integer in a list, such as a timestep; schedulers have 1000 timesteps
+MAX_LIST_LENGTH = 200
+MAX_TILES_PER_SIDE = 64
+LATENT_COUNT_LISTS = ("history_sizes", "chunk_partition")  # parameters that list counts of latent frames; a list's sum is limited too
+# These names already mean something else in our API. So a parameter such as `size` becomes the request field `pipeline_size`.
+RESERVED_API_NAMES = (
     *("model", "size", "seconds", "duration", "resolution", "aspect_ratio", "quality", "style", "strict"),
     *("user", "metadata", "priority", "stream", "plugins", "scheduler", "sampler", "guider"),
 )
@@ -191,7 +191,7 @@ class Generic(AsMp4, WithLoras, FromImage, Prompted, frozen=True):
 def field_of(parameter: Parameter) -> str:
     """Return the name of a parameter's request field."""
     name = parameter.name
-    is_taken = name in API_NAMES or name in Generic.model_fields or hasattr(Generic, name)
+    is_taken = name in RESERVED_API_NAMES or name in Generic.model_fields or hasattr(Generic, name)
     return PREFIX + name if is_taken else name
 
 
@@ -205,10 +205,10 @@ def _max_number(parameter: Parameter, limits: Limits, max_latent_frames: int) ->
         r"latent_(\w+_)?(frame|window)": max_latent_frames,
         r"frame": limits.max_frames,
         r"(^|_)steps?$": limits.max_steps,
-        r"_tiles$": MAX_TILES,
+        r"_tiles$": MAX_TILES_PER_SIDE,
         r"(original|target)_size|coords": limits.max_side,
     }
-    otherwise = MAX_LISTED_NUMBER if parameter.is_list else MAX_NUMBER
+    otherwise = MAX_INTEGER_IN_LIST if parameter.is_list else MAX_INTEGER
     maximum = next((limit for pattern, limit in by_name.items() if re.search(pattern, parameter.name)), otherwise)
     defaults = parameter.default if isinstance(parameter.default, tuple) else (parameter.default,)
     return max([maximum, *(abs(each) for each in defaults if isinstance(each, int))])
@@ -228,7 +228,7 @@ def _bounds_of(parameter: Parameter, limits: Limits, max_latent_frames: int) -> 
         return {}
     if "inference_steps" in parameter.name:
         return {"ge": 1, "le": limits.max_steps}
-    if parameter.name in LATENT_LENGTHS:
+    if parameter.name in LATENT_COUNT_LISTS:
         return {"ge": 0, "le": max_latent_frames}
     maximum = _max_number(parameter, limits, max_latent_frames)
     return {"ge": -maximum, "le": maximum}
@@ -239,8 +239,8 @@ def _as_field(parameter: Parameter, limits: Limits, max_latent_frames: int) -> t
     item = cast(Any, Literal)[parameter.choices] if parameter.choices else TYPES[parameter.kind]
     kind: Any = Annotated[item, Field(**_bounds_of(parameter, limits, max_latent_frames))]
     if parameter.is_list:
-        kind = Annotated[tuple[kind, ...], Field(max_length=MAX_ITEMS)]
-        if parameter.name in LATENT_LENGTHS and parameter.kind == "int":
+        kind = Annotated[tuple[kind, ...], Field(max_length=MAX_LIST_LENGTH)]
+        if parameter.name in LATENT_COUNT_LISTS and parameter.kind == "int":
             kind = Annotated[kind, AfterValidator(partial(_check_total, maximum=max_latent_frames))]
     description = parameter.description or f"The pipeline's argument `{parameter.name}`."
     if parameter.is_required:

@@ -52,7 +52,7 @@ MAX_STREAMS = 50  # cameras write ten at most
 # An mp4's index lists the pieces of each stream. Uncompressed audio has an entry for every sample: this is a minute at 48 kHz.
 MAX_INDEX_ENTRIES = 60 * 48_000
 END_SLACK_SECONDS = 0.5  # seconds by which a Matroska header may overstate the length
-# The timeout of one read by FFmpeg. A read normally takes milliseconds, so this only stops a file that passes all other limits.
+# The timeout of one read by FFmpeg. A read normally takes milliseconds; this is a last resort for files that no other limit catches.
 IO_SECONDS = 10
 # Titles are often not in UTF-8. PyAV 18 fails on them without this argument, which later versions neither need nor take.
 LENIENT_METADATA_OPTIONS: dict[str, Any] = {"metadata_errors": "replace"} if av.__version__.startswith("18.") else {}

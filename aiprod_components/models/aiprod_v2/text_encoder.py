@@ -31,7 +31,7 @@ from aiprod_components.models.text.video_vocabulary import NUM_TERMS, match_term
 # The values of `model_type` (in a Hugging Face config) that `t5.py` implements. UMT5 is left out, because each of its
 # layers has its own position biases. A UMT5 checkpoint would load, but only the first layer's biases would be used.
 T5_MODEL_TYPES = ("t5", "mt5")
-ANOTHER_T5 = "name one such as google/flan-t5-small, or `default`"  # the hint in errors about the encoder's model
+T5_MODEL_HINT = "name one such as google/flan-t5-small, or `default`"
 
 
 class Tokens(NamedTuple):
@@ -151,12 +151,12 @@ def _read_published(name: str, *, option: str) -> Any:
     try:
         return AutoConfig.from_pretrained(fetch_folder(name, with_weights=False), local_files_only=True, trust_remote_code=False)
     except LOAD_ERRORS as error:
-        raise CheckpointError(f"{option} {name} is no folder of a model ({first_sentence(error)}); {ANOTHER_T5}") from error
+        raise CheckpointError(f"{option} {name} is no folder of a model ({first_sentence(error)}); {T5_MODEL_HINT}") from error
 
 
 def _check_kind(config: Any, name: str | Path) -> None:
     if config.model_type not in T5_MODEL_TYPES:
-        raise CheckpointError(f"pretrained {name} is a {config.model_type}, not a T5 or mT5; {ANOTHER_T5}")
+        raise CheckpointError(f"pretrained {name} is a {config.model_type}, not a T5 or mT5; {T5_MODEL_HINT}")
     if not config.is_gated_act:
         raise CheckpointError(f"{name} is a T5 of 2019, whose feed-forwards have no gate; fetch a later one, such as google/flan-t5-small")
 

@@ -23,8 +23,8 @@ def with_moderation_checks(plan: Plan, request: VideoRequest, *, of_text: bool, 
     With `of_text`, the prompts are checked. With `of_images`, the uploads and the generated frames are checked.
     A negative prompt is not checked, since it names what should not be shown.
 
-    A step with `is_aside` must run although the final video does not need its result. The checks are such steps.
-    In the original plan, such steps make the parts of a stream.
+    `is_aside` marks a step that must run although the final video does not need its result. In `plan`, only the steps
+    that encode the parts of a stream have this mark. The added checks get it too.
     """
     prompts = tuple(dict.fromkeys((*request.prompts, *plan.prompts))) if of_text else ()  # without duplicates
     all_uploads = (part for step in plan.steps for part in parts_of(step.call) if isinstance(part, InputImage | Footage))

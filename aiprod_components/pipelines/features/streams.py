@@ -16,8 +16,8 @@ from aiprod_components.values import NPY
 def with_stream_parts(plan: Plan) -> Plan:
     """Add one step for each chunk, which encodes the chunk as a part of the stream.
 
-    A video of one chunk gets none, since nothing could be shown before it is finished. Nor do raw frames, since parts are mp4.
-    Nor does a video that a plugin's stage changes after decoding, or that a plugin's pipeline has another model decode.
+    The plan is returned unchanged if the video has only one chunk, or is raw frames (a stream is always mp4).
+    It is also unchanged if a plugin edits the decoded video, or uses another model's decoder.
     """
     calls = {step.name: step.call for step in plan.steps}
     video = calls[plan.output]
