@@ -1,4 +1,4 @@
-"""Declare AIPROD's own graph, as a plugin declares its additions: what each stage takes and gives, and which pipeline calls which.
+"""Declare the built-in stages and pipelines, with the same record (`Plugin`) that users' plugins use.
 
 Each architecture says which of these stages and pipelines it has, and which class computes each stage (`architectures/`).
 """
@@ -7,7 +7,7 @@ from aiprod_components.declarations import Pipeline, Plugin, Pool, Stage
 
 MAX_HOST_CALLS = 4  # max calls for which a replica does CPU work at once (preparing or finishing them)
 SAMPLING = Pool(max_ongoing=4, drain_seconds=300, offloads=True)
-_IN = "aiprod_components.pipelines"
+_IN = "aiprod_components.pipelines"  # the package that has the pipelines' classes
 _TWO_STAGES = "denoiser upsampler refiner vae_decoder"
 
 BUILT_IN = Plugin(
@@ -27,7 +27,7 @@ BUILT_IN = Plugin(
         Stage("optical_flow", takes="video", gives="its motion, by RAFT", pool=Pool(2, 64, drain_seconds=300, is_light=True)),
         Stage("engine", takes="request", gives="mp4 from another server", pool=Pool(64, 64)),
     ),
-    pipelines=(  # a family's default is the first one that it has weights for
+    pipelines=(  # a family's default pipeline is the first of these for which it has weights
         Pipeline("ti2vid_two_stages", f"{_IN}.ti2vid_two_stages:TI2VidTwoStages", calls=f"text_encoder {_TWO_STAGES}"),
         Pipeline("ti2vid_one_stage", f"{_IN}.ti2vid_one_stage:TI2VidOneStage", calls="text_encoder denoiser vae_decoder"),
         Pipeline("distilled", f"{_IN}.distilled:Distilled", calls=f"text_encoder {_TWO_STAGES}"),

@@ -19,7 +19,7 @@ from aiprod_components.values import NPY, Footage, LatentGrid, Video, VideoShape
 if TYPE_CHECKING:  # so that planning does not load torch
     from aiprod_components.tensors import AudioLatents, DecodedClip, Latents, Waveform
 
-RAW_FRAMES = "frames"  # the `container` of a call whose frames go on to a plugin's stage, without a watermark and unencoded
+RAW_FRAMES = "frames"  # as `DecodeVideo.container`: return unencoded frames without a watermark, for a plugin's stage
 
 
 @dataclass(frozen=True)

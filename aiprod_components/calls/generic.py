@@ -15,7 +15,7 @@ if TYPE_CHECKING:  # so that planning does not load torch
 
 @dataclass(frozen=True)
 class MediaArgument:
-    """An upload for the pipeline's parameter `name`, and the shape at which it is read. A tuple of images is read as it is."""
+    """An image or a video for the pipeline's parameter `name`. It is resized to `shape`, but a tuple of images is not resized."""
 
     name: str
     source: InputImage | Input[Video] | Footage | tuple[InputImage, ...]
@@ -24,7 +24,7 @@ class MediaArgument:
 
 @dataclass(frozen=True)
 class PipelineArguments:
-    """What a request gives to the pipeline's `__call__`, except for the seed. `settings` has the other arguments, as JSON."""
+    """The arguments of the pipeline's `__call__`, without the seed. `settings` is JSON, with all but the prompt and the media."""
 
     prompt: Input[str]
     settings: str
@@ -44,10 +44,10 @@ class EncodePipelinePrompt(Call["TensorTree"]):
 
 @dataclass(frozen=True)
 class CallPipeline(Call[Any]):
-    """Run the pipeline. With `decodes` the result is its frames, and otherwise the arguments with which it would decode them.
+    """Run the pipeline. With `decodes`, return its frames. Otherwise stop before decoding, and return the decoder's inputs.
 
-    `video` is the shape that it is asked for, and `passes` estimates its passes through the denoising network.
-    `encoded` is the result of its `encode_prompt`, if another stage has the text encoder.
+    `video` is the requested shape, and `passes` estimates the forward passes of the denoising network.
+    `encoded` is the result of `EncodePipelinePrompt`, if the text encoder runs as a separate stage.
     """
 
     stage: ClassVar[str] = "denoiser"

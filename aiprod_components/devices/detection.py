@@ -54,8 +54,8 @@ def usable_gpu() -> torch.device:
 def lacks_bfloat16(device: str | torch.device) -> bool:
     """Return whether this is a local GPU that would emulate bfloat16, such as a GTX 1070 or a T4.
 
-    PyTorch has no fused attention for emulated bfloat16, so memory would grow with the square of the tokens. For
-    float32 it has one from Maxwell on.
+    On such a GPU, PyTorch has fused attention in FP32, but not in BF16. Without fused attention, memory grows with the
+    square of the tokens.
     """
     is_nvidia = torch.device(device).type == "cuda" and torch.version.hip is None  # ROCm numbers its GPUs differently
     return is_nvidia and torch.cuda.is_available() and torch.cuda.get_device_capability(device) < MIN_BFLOAT16_CAPABILITY

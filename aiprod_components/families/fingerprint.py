@@ -19,8 +19,8 @@ from aiprod_components.files.presence import is_dir, is_file, list_matches
 from aiprod_components.models.tensor_file import LONGEST_HEADER
 
 CODE_FOLDER = Path(__file__).parents[1]  # the folder of the package `aiprod_components`
-# Subfolders that are left out of the code's hash. Their code only provides weights (`miniature`) and calls (`pipelines`).
-# The weights are hashed here, and each call is hashed into its result's identity.
+# Subfolders whose code is not hashed, because what it provides is hashed instead. `miniature` provides weights, which are
+# part of the fingerprint. `pipelines` provides calls, and each call is part of its result's cache key.
 NOT_EXECUTED_BY_STAGES = ("miniature", "pipelines")
 # The packages whose versions can change a result.
 PACKAGES = ("torch", "numpy", "transformers", "tokenizers", "av", "pillow", "diffusers", "ftfy")

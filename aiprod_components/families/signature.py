@@ -13,9 +13,9 @@ Kind = Literal["bool", "int", "float", "str"]
 
 @dataclass(frozen=True)
 class Parameter:
-    """A parameter that takes a number, a text or a switch, or with `is_list` a list of them.
+    """A parameter that takes a number, a string or a boolean. With `is_list`, it takes a list of such values.
 
-    `is_inherited`: a subclass passes it on in `**kwargs`, and so may have another default for it.
+    `is_inherited`: a parent class declares it. The pipeline forwards it in `**kwargs`, and may override `default`.
     """
 
     name: str
@@ -39,12 +39,12 @@ class MediaParameter:
 
 @dataclass(frozen=True)
 class Signature:
-    """The parameters of the pipeline class `title`.
+    """The parameters of a pipeline's `__call__`. `title` is the name of the pipeline's class.
 
-    - `settings`: those that become request fields of their own.
-    - `common`: the names of those that every request fills, such as `prompt`, `height` and `generator`.
-    - `length`, `rate`: those for the number of frames and for the frame rate, if it has any.
-    - `unfilled_media`: the names of those for images or videos that no field fills.
+    - `settings`: parameters that each become a request field.
+    - `common`: standard parameters that AIPROD sets for every request, such as `prompt`, `height` and `generator`.
+    - `length`, `rate`: the parameters for the number of frames and the frame rate, or None.
+    - `unfilled_media`: image or video parameters that no request field can set.
     """
 
     title: str

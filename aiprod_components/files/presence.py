@@ -1,7 +1,7 @@
-"""Tell whether files exist, without taking an unreadable file for a missing one.
+"""Tell whether files exist, without mistaking an unreadable file for a missing one.
 
-`Path.exists`, `is_file`, `is_dir` and `glob` report nothing there after any OSError, such as an I/O error or a stale NFS handle.
-Use these functions instead where a missing file makes the caller overwrite, delete, start afresh or leave something out.
+pathlib's `exists`, `is_file`, `is_dir` and `glob` treat any OSError as "not found", even an I/O error or a stale NFS handle.
+The functions here raise such errors. Use them wherever "not found" makes the caller overwrite, delete, start afresh or skip something.
 """
 
 import errno
@@ -56,7 +56,7 @@ def _list_entries(folder: Path) -> list[Path]:
         return list(folder.iterdir())
     except FileNotFoundError:  # another process has just deleted it
         return []
-    except PermissionError:  # a drop box or `lost+found`, which is no reason to stop
+    except PermissionError:  # a folder that this user may not list, such as `lost+found`, counts as empty
         return []
 
 

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from httpx2 import Request
 
 WRITE_SECONDS = 120.0  # timeout for uploads: the Hub checks all files of a commit before it responds
-MAX_SECONDS = 86_400.0  # people set a huge timeout to mean none, and one above 24 days overflows the wait for a connection
+MAX_SECONDS = 86_400.0  # caps the huge timeouts that users set to mean "none"; above 24 days, a socket's timeout overflows
 SKIP_HUB_SECONDS = 60.0  # after a timeout, only the cache is used for this long
 
 _installing = Lock()  # held while `install_timeouts` changes the HTTP client

@@ -21,8 +21,8 @@ HEAD_WIDTH = 128  # head width of the trial inputs, as in Wan
 
 # The `_*_trial` functions build test arguments for `attend_blocks`, on which its Triton kernel is checked (see `fused.py`).
 # `noise(*shape)` returns a random tensor. `topk(2)` of such a tensor picks two random key blocks for each query block.
-# The argument `tokens` is used as the batch size here, not as the sequence length. The reason: with very large inputs, the GPU
-# check recomputes only a few of the `tokens` entries. So those entries must be independent, which in attention only batch rows are.
+# Despite its name, `tokens` is the batch size here. The check of large inputs (`large_kernels.py`) recomputes only a few slices
+# of the dimension with this size. In attention, only a batch row can be recomputed alone, since tokens depend on each other.
 def _padded_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
     """Return a case with three padded key blocks of 64, 4 and 48 keys. Each query block attends to two of them."""
     q, k, v = (noise(tokens, 3 * KEY_BLOCK, 1, HEAD_WIDTH) for _ in range(3))

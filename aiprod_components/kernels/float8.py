@@ -21,10 +21,10 @@ MIN_ROW_MAGNITUDE = 1e-12  # lower bound on a row's largest magnitude, so that a
 FP8_DIM_MULTIPLE = 16  # FP8 matmuls on a GPU need both dimensions of a weight to be multiples of this
 SPACING = torch.finfo(FP8_DTYPE).eps  # the distance between neighbouring FP8 values in the range from 1 to 2
 SMALLEST_NORMAL = torch.finfo(FP8_DTYPE).smallest_normal  # below this value, FP8 values are evenly spaced
-# Some weights come from an FP8 file, and were dequantized to BF16 on loading. Quantizing them should restore the file's
-# values exactly, so the right scale must be guessed. `find_scales` scales a row so that its maximum becomes each of these
-# "peaks" in turn, and tests whether the row then consists of FP8 values. Eight guesses are enough: FP8 has eight
-# mantissas, and a factor of two changes only the exponent. The peaks are the largest FP8 value with each mantissa.
+# A weight from an FP8 file is dequantized to BF16 on loading. Quantizing it with another scale would round it a second time.
+# So `find_scales` guesses each row's scale: it maps the row's maximum to each of these values in turn, and tests whether
+# the row then consists of FP8 values. These are the largest FP8 values for each of the eight mantissas. Smaller values
+# need no test, since halving a value changes only its exponent.
 PEAKS = (448.0, 416.0, 384.0, 352.0, 320.0, 288.0, 256.0, 240.0)
 TESTED_VALUES = 32  # that test looks only at this many values, from the start of each row
 # In that test, a scaled value counts as an FP8 value if it is within this relative distance of one. The match cannot be

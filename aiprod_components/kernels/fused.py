@@ -28,8 +28,7 @@ Trial = Callable[[DrawRandom, int], tuple[Any, ...]]  # builds a kernel's test a
 TRITON_DEVICE_TYPES = ("cuda",)  # device types on which Triton is used
 MIN_COMPUTE_CAPABILITY = 7  # minimum compute capability, as in PyTorch's compiler; a GTX 1070 has 6.1
 TRIAL_TOKENS = 6  # tokens in the inputs of a check
-# The check's tolerance, in multiples of the dtype's epsilon. It is above 1 because the plain form rounds after each operation.
-ROUNDINGS = 4
+TOLERANCE_IN_EPSILONS = 4  # the check's tolerance; above 1, because the plain form rounds after each operation
 MIN_TOLERANCE = 1e-5  # the order of the terms changes an FP32 sum by about this much
 
 # Set by a rehearsal, which counts work on the meta device. The hook receives a call of a plain form, runs it, and
@@ -103,7 +102,7 @@ class Kernel[**P, R]:
             return " ".join(f"{type(error).__name__}: {error}".split())[:300]
         for own, expected in zip(made, self._results(self.plain, device, dtype), strict=True):
             error = float((own.float() - expected.float()).norm() / expected.float().norm())
-            if not error <= max(ROUNDINGS * torch.finfo(dtype).eps, torch.finfo(own.dtype).eps / 2, MIN_TOLERANCE):
+            if not error <= max(TOLERANCE_IN_EPSILONS * torch.finfo(dtype).eps, torch.finfo(own.dtype).eps / 2, MIN_TOLERANCE):
                 return f"its result differs by {error:.2g}"
         return None
 

@@ -25,8 +25,8 @@ TRIAL_SIZES = (KEY_BLOCK, 4, 9)  # a trial here has three tiles, with these numb
 
 # The next two functions build the trials. `noise(*shape)` returns a random tensor. The tensors have 3 heads, and the
 # indices advance in steps of 5, which shuffles the tokens.
-# Despite its name, `tokens` is the batch size here. The check of large inputs compares only a few slices of the dimension
-# that has this size. Those slices must not depend on each other, which is true only of batch rows.
+# Despite its name, `tokens` is the batch size here. The check of large inputs (`large_kernels.py`) recomputes only a few slices
+# of the dimension with this size. Only a batch row can be recomputed alone, since a tile mixes several tokens.
 def _gathering_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
     x = noise(tokens, sum(TRIAL_SIZES), 3, HEAD_WIDTH)
     members = 5 * torch.arange(KEY_BLOCK * len(TRIAL_SIZES), device=x.device) % x.shape[1]

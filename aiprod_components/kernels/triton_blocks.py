@@ -24,7 +24,7 @@ RMS_EPSILON = torch.finfo(torch.float32).eps
 
 
 # `x` is the block's input. `h` is the hidden state before the block's last layer, and `update` is that layer's output.
-# Through the residual connections, `h` contains `x` once already. So to weight `x` by 0.9 in the output, `weight` is -0.1.
+# `weight` is the skip connection's weight minus 1, because the residual connections have already added `x` to `h` once.
 # `gate` has one row for each group of `gate_tokens` consecutive tokens; its rows are `gate_step` values apart.
 # `WIDTH` is the number of channels of a token, and `BLOCK` is `WIDTH` rounded up to a power of 2.
 @triton.jit(do_not_specialize=["gate_tokens"])

@@ -18,7 +18,7 @@ from torch import Tensor
 from aiprod_components.kernels.float8 import FP8_DTYPE, FP8_MAX, MIN_ROW_MAGNITUDE
 from aiprod_components.kernels.tokens import Angles, Norm
 
-PER_WARP = 1024  # values for each warp; a wider token gets more warps, so that its values fit into registers
+VALUES_PER_WARP = 1024  # a wider token gets more warps, so that its values fit into registers
 
 
 # Loads values as FP32. Positions where the mask `inside` is False read as 0.
@@ -288,7 +288,7 @@ def normalize_heads_and_rotate(x: Tensor, weight: Tensor, epsilon: float, cos: T
 def swiglu(x: Tensor) -> Tensor:
     batch, tokens, both = x.shape
     out = x.new_empty((batch, tokens, both // 2))
-    _launch(_swiglu, (x.contiguous(), out), (both // 2, PER_WARP), tokens=batch * tokens, numbers=PER_WARP)
+    _launch(_swiglu, (x.contiguous(), out), (both // 2, VALUES_PER_WARP), tokens=batch * tokens, numbers=VALUES_PER_WARP)
     return out
 
 
@@ -331,5 +331,5 @@ def group_arguments(by_group: Tensor | None, x: Tensor) -> tuple[Tensor | None, 
 
 def _launch(kernel: Any, *arguments: tuple[Any, ...], tokens: int, numbers: int) -> None:
     """Start a program for each token, with enough warps to hold so many numbers."""
-    warps = min(max(triton.next_power_of_2(numbers) // PER_WARP, 4), 16)
+    warps = min(max(triton.next_power_of_2(numbers) // VALUES_PER_WARP, 4), 16)
     kernel[(tokens,)](*(each for some in arguments for each in some), num_warps=warps)

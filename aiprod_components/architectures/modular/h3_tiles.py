@@ -14,7 +14,7 @@ import torch
 from jaxtyping import Float
 from torch import Tensor
 
-# One row of tiles of a 1344x768 video. Even a B200 takes longer to decode such a batch than the CPU takes to launch its kernels.
+# Enough tiles that even a B200 GPU does not wait for kernel launches. A 1344x768 video has this many tiles in a row.
 TILES_PER_BATCH = 7
 
 Clip = Float[Tensor, "1 C T H W"]

@@ -27,7 +27,7 @@ def load_networks(family: ModularFamily, stage: str, *, device: torch.device) ->
 
     def load(name: str) -> nn.Module:
         if name != "text_encoder":
-            # An empty `Conversion` applies no `precision`. It is passed so that INT8 weights stay quantized.
+            # With an empty `Conversion`, the option `precision` is not applied, but a file's INT8 weights stay quantized.
             network: Any = family.load(name, conversion=Conversion())
             if name == "vae":
                 network.enable_tiling()  # as the models' own pipelines do

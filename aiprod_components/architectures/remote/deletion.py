@@ -24,7 +24,9 @@ MAX_TRIES = 240
 class Deleter:
     """Deletes jobs from remote servers. Each job's retries run in a daemon thread.
 
-    `overlaps` is set for servers that mix up concurrent jobs. It tells whether a job ran alone (see `overlaps.py`).
+    Two jobs "overlap" if they run on one server at the same time. Some servers then swap their videos. For such a server,
+    `overlaps` detects this from the server's job list. Deleting one of the two jobs would make the other seem to have
+    run alone, and its wrong video would be accepted. So a job that overlapped is never deleted.
     """
 
     def __init__(self, client: EngineClient, overlaps: Overlaps | None) -> None:
@@ -51,9 +53,9 @@ class Deleter:
         """Try to delete a job. Return True if no retry is needed: the job is deleted, or it must stay on the server."""
         try:
             ran_alone = self._overlaps is None or self._overlaps.ran_alone(job.server, job.id, after=job.after)
-            if ran_alone is None:  # not known yet, so try again later
+            if ran_alone is None:  # the job still runs, or the server does not respond
                 return False
-            if not ran_alone:  # the job must stay listed, so that the other job's owner can detect the overlap too
+            if not ran_alone:  # it overlapped another job, so it stays in the server's job list
                 return True
             return self._client.delete(job.server, job.id)
         except EngineError as error:

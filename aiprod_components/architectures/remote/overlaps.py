@@ -5,8 +5,8 @@ clients. A job is started only when all listed jobs have ended. Two replicas, su
 can still find the server idle at the same moment. So a result is accepted only if the list later shows that its job
 ran alone.
 
-Only a job that ran alone may be deleted. A job that overlapped must stay listed, so that the owner of the other job
-can detect the overlap too.
+Two jobs "overlap" if they run at the same time. Neither may then be deleted: the remaining job would seem to have
+run alone, and its result would be accepted.
 """
 
 import math
