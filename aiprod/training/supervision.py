@@ -12,10 +12,10 @@ from aiprod.training.finetune.dataset import Watcher
 from aiprod.training.finetune.estimate import format_duration
 from aiprod_components.errors import DamagedCacheError, DecoderKilledError, InvalidMediaError
 
-# A run is reported as hung when its time without progress reaches both SILENT_SECONDS and SILENT_FACTOR times its
-# longest earlier pause. The factor allows for pauses that are normal for this run, such as for generating sample videos.
-SILENT_SECONDS = 900.0
-SILENT_FACTOR = 5
+SILENT_SECONDS = 900.0  # min time without progress before a run is reported as hung
+# Some long pauses are normal, such as for generating sample videos. So a pause is reported only if it also lasts this many
+# times as long as the run's longest earlier pause.
+LONGEST_PAUSE_FACTOR = 5
 
 
 def retry_after_damage[T](plan_and_train: Callable[[], T], watcher: Watcher) -> T:
@@ -87,7 +87,7 @@ class _ProgressCounter:
 
     def advance(self, done: int) -> None:
         now = time.monotonic()
-        self._usual = max(self._usual, SILENT_FACTOR * (now - self._advanced_at))
+        self._usual = max(self._usual, LONGEST_PAUSE_FACTOR * (now - self._advanced_at))
         self._due = self._usual
         self._advanced_at = now
         self.done = done

@@ -22,9 +22,9 @@ from aiprod_components.values import VideoShape
 
 FRAME_RATE_TOLERANCE = 0.01  # relative difference up to which a clip's frame rate counts as the bucket's
 MIN_AUDIBLE_PEAK = 1e-3  # peak amplitude (-60 dB) below which an audio track counts as muted
-# A caption describes its whole clip, so a span should cover at least half of the clip. For a clip of up to this many
-# seconds, a third is enough. The value is the default max length of the clips that `aiprod data split` makes.
-SPLIT_SECONDS = 5.5
+# A caption describes its whole clip, so it may not fit a span that is much shorter. `is_too_long` detects this, and is more
+# lenient with short clips.
+MAX_SHORT_CLIP_SECONDS = 5.5  # a little above 5 s, the default max length of the clips that `aiprod data split` makes
 # A checked clip has notes, which tell the user what is unusual about it. A note about a defect begins with one of these texts.
 CUT_NOTE = "has a cut"
 BARS_NOTE = "has black bars"
@@ -88,7 +88,7 @@ def is_too_long(clip: Clip) -> bool:
     """Return whether a span has too little of what the clip's caption describes: under half, or under a third of a short clip."""
     if clip.info is None or clip.bucket is None:
         return False
-    return clip.info.seconds > clip.seconds * (2 if clip.info.seconds > SPLIT_SECONDS else 3)
+    return clip.info.seconds > clip.seconds * (2 if clip.info.seconds > MAX_SHORT_CLIP_SECONDS else 3)
 
 
 def has_note(clip: Clip, *, beginning: str) -> bool:

@@ -56,7 +56,7 @@ def load_tracker(kind: TrackerName) -> ModuleType:
 
 
 class Trackers:
-    """Holds the trackers of the run called `name`. Only rank 0 opens them, and `warn` prints warnings.
+    """Holds the trackers of the run called `name`, on rank 0 only. `warn` shows the training loop's warnings to the user.
 
     Raises InvalidRequestError if a tracker is not installed.
     """

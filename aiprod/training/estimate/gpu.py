@@ -56,8 +56,8 @@ def _device_of(recipe: ModelRecipe) -> TargetDevice:
     requested_budget = None if recipe.memory is None else _memory_budget(recipe.memory)
     if recipe.card is not None:
         gpu = find_gpu(recipe.card, also=OLDER_GPUS)
-        # The method `speed` starts from a data sheet's TFLOP/s. So the speed stays unknown for a GPU without that rating,
-        # and for a GPU whose figures were measured (`gpu.measured`) instead of taken from a data sheet.
+        # `TargetDevice.speed` needs the peak TFLOP/s of a data sheet. Some GPUs have no such rating. A GPU that was read from
+        # a report of `aiprod doctor --gpu` has measured speeds instead, which `speed` does not use.
         datasheet = gpu if gpu.tflops and gpu.measured is None else None
         return TargetDevice(gpu.name, _memory_budget(recipe.memory or gpu.nominal_gb), datasheet, has_bfloat16=gpu.has_bfloat16)
     kind = torch.device(recipe.device).type

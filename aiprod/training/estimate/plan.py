@@ -27,8 +27,8 @@ from aiprod.training.pretrain.sizes import SIZES
 from aiprod.training.pretrain.times import parse_duration
 from aiprod_components.errors import InvalidRequestError
 
-# With a time budget, the planner chooses the largest resolution at which the phases get enough training. Enough is
-# all of their default steps, or else both of these minimums: a number of epochs, and a fraction of the default steps.
+# A time budget may be too short for the phases' default steps. The planner then lowers the resolution until the phases
+# get at least this many epochs, and this fraction of their default steps.
 MIN_EPOCHS = 2.0
 MIN_STEPS_FRACTION = 0.1
 # The widths that are tried are this many pixels apart. The number is a multiple of 64, so that the width of stage 1's
@@ -46,9 +46,9 @@ SEARCH_ITERATIONS = 16
 # Parts that never get more than their default steps. The part `preview` turns latents into preview images. It is a
 # least-squares fit, which more steps do not improve.
 UNSCALED_PARTS = ("preview",)
-# If the user gives one of these settings, the memory settings are chosen from scratch. Otherwise the recipe's memory
-# settings may only change towards using less memory. `card` names the GPU to plan for.
-GPU_SETTINGS = {"card", "memory", "time", "device"}
+# If the user gives one of these settings, the planner chooses the three memory settings from scratch. Otherwise it keeps
+# the recipe's, and changes them only to save memory. `card` names the GPU to plan for.
+REPLANNING_SETTINGS = {"card", "memory", "time", "device"}
 
 
 def fit_recipe(recipe: ModelRecipe, footage: Footage | None, user_settings: Mapping[str, Any], *, workers: int = 1) -> ModelRecipe:
@@ -109,7 +109,7 @@ class _Planner:
     def with_checkpoint_interval(self, recipe: ModelRecipe) -> ModelRecipe:
         """Save less often where a checkpoint takes long. A resumed run keeps its own interval."""
         is_chosen = recipe.save_every_seconds != ModelRecipe.model_fields["save_every_seconds"].default
-        if "save_every_seconds" in self.user_settings or (is_chosen and not GPU_SETTINGS & self.user_settings.keys()):
+        if "save_every_seconds" in self.user_settings or (is_chosen and not REPLANNING_SETTINGS & self.user_settings.keys()):
             return recipe
         needs = self._needs(recipe) if self.target.is_timed else RunNeeds.of(recipe, self.footage, speed=inf)
         minutes = ceil(needs.checkpoint_seconds("simple") / MAX_CHECKPOINT_TIME_FRACTION / 60)
@@ -165,7 +165,7 @@ class _Planner:
         memory_budget = self.target.memory_budget
         if memory_budget is None:
             return recipe
-        is_anew = bool(GPU_SETTINGS & self.user_settings.keys())
+        is_anew = bool(REPLANNING_SETTINGS & self.user_settings.keys())
 
         def values(name: str) -> list[bool]:
             own = getattr(recipe, name)

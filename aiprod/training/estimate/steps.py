@@ -34,7 +34,7 @@ from aiprod_components.models.activations import BLOCK_INPUT_BYTES, activation_b
 from aiprod_components.models.configs import BackboneConfig
 
 OPTIMIZER_MOMENTS = {"adamw": 2, "muon": 1}  # values of optimizer state per trained parameter
-ATTENTION_BACKWARD = 2.5  # FLOPs of attention's backward pass relative to its forward pass; the kernel recomputes the scores
+ATTENTION_BACKWARD_FACTOR = 2.5  # FLOPs of attention's backward pass relative to its forward pass; the kernel recomputes the scores
 # Bytes that a block's cross-attention saves for the backward pass, per caption token and channel, by precision.
 CAPTION_ACTIVATION_BYTES = {"float32": 16, "bfloat16": 14}
 NO_GRAD_BYTES = 56  # temporary bytes of a block that runs without gradients, per token and channel
@@ -241,7 +241,7 @@ def _backbone(
     offloaded = inputs if recipe.offloaded else 0
     forward = 1 + recipe.checkpointing
     flops = layers.flops * (forward + (2 if lora is None else 1)) + 2 * (lora or 0) * both * (forward + 2)
-    flops += attention_flops(config, tokens=both) * (forward + ATTENTION_BACKWARD)
+    flops += attention_flops(config, tokens=both) * (forward + ATTENTION_BACKWARD_FACTOR)
     return BatchCost(rows, rows * flops, layers.count * (forward + 2), held - offloaded, working, offloaded)
 
 

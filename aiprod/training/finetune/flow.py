@@ -38,8 +38,8 @@ from aiprod_components.families.base import Family
 from aiprod_components.families.training import ALL_NOISE_LEVELS, TrainedNetwork
 
 EMPTY_PROMPT = ""  # the prompt for caption dropout; guidance uses the encoded empty prompt as its unconditional input
-# The candidates for a preserved prompt are the clip's own caption without the trigger word, and the recipe's generic prompts,
-# such as "two children run across a meadow". With this probability the caption is taken. Otherwise any candidate is drawn.
+# With this probability, a preserved prompt is the clip's own caption without the trigger word. Otherwise it is drawn
+# uniformly from that caption and the recipe's generic prompts, such as "two children run across a meadow".
 OWN_CAPTION_PROBABILITY = 0.3
 
 

@@ -45,7 +45,7 @@ def write_report(recipe: TuningRecipe, prompts: Sequence[str], *, folder: Path, 
     `experts` has a label for each denoiser that is trained. Some models, such as Wan 2.2, have two denoisers for different
     noise levels. The label names the subfolder with that denoiser's log. A model with one denoiser has the label "".
     """
-    # The keys add ": " to each label that is not empty. So below, a `label` can be put right before a text.
+    # Each denoiser's log, keyed by the prefix of its texts in the report: "high_noise: ", or "" for a model's only denoiser.
     logs = {f"{label}: " if label else "": read_log(folder / label / LOG) for label in experts}
     progress = list[str]()
     for label, records in logs.items():

@@ -1,6 +1,6 @@
 """Fit the linear map that turns latents into a quick preview, by least squares against the frames that the VAE decodes.
 
-Picture the latents as the cells of a grid over the frame. Four cells meet at each corner. From those four latents, the
+Each latent covers one cell of a grid over the frame, so four latents meet at each corner. From those four latents, the
 map predicts a square patch of pixels that is centred on the corner. So each quarter of a patch lies in a different cell.
 """
 
@@ -28,7 +28,7 @@ from aiprod_components.models.checkpoint import load_model, save_model
 from aiprod_components.models.preview import LatentPreview, PreviewConfig, with_border
 from aiprod_components.values import LatentGrid
 
-# A latent frame decodes to four video frames, and the preview shows only one. This index gives the best PSNR.
+# A latent frame decodes to four video frames, and the preview shows only the one with this index, which gives the best PSNR.
 SHOWN_FRAME = 2
 
 

@@ -20,28 +20,28 @@ class Trajectories:
     """Holds the latents of a batch at each of the student's K noise levels."""
 
     latents: Float[Tensor, "B K C T H W"]
-    free: Levels  # a mask in the shape of the noise levels: 1 for generated frames, and 0 for given frames
+    free: Levels  # a mask, B 1 T H W: 1 for frames that are free to change (generated), and 0 for pinned (given) frames
 
 
 @dataclass(frozen=True)
 class Teacher:
-    """Samples with the undistilled denoiser, which takes several guided Euler steps for each step of the student."""
+    """Samples with the undistilled denoiser, which takes `pace` guided Euler steps for each step of the student."""
 
     backbone: HybridBackbone
     prompts: PromptEncoder
     sigmas: Sequence[float]  # the student's noise levels
-    pace: int  # the number of the teacher's steps from one of these noise levels to the next
+    pace: int  # teacher steps per student step
     guidance_scale: float
-    pinned_share: float  # fraction of the clips whose first frame is given, as in image-to-video
+    pinned_share: float  # fraction of the clips whose first frame is pinned to the real one, as in image-to-video
 
     @torch.no_grad()
     def sample(self, batch: Clips, captions: list[str], rng: random.Random) -> Trajectories:
-        """Sample a trajectory from noise for each caption. `batch` supplies the video's shape and the given first frames."""
+        """Sample a trajectory from noise for each caption. `batch` supplies the video's shape and the real first frames."""
         shape = (len(captions), self.backbone.config.latent_channels, *GRID.shape_of(batch.video)[1:])  # B C T H W
         seed = rng.getrandbits(62)
         x = torch.randn(shape, generator=seeded_generator(seed))
         free = torch.ones_like(x[:, :1])
-        # Choose the clips whose first frame is given. An image (T = 1) is never chosen: nothing would be left to generate.
+        # Choose the clips whose first frame is pinned. An image (T = 1) is never chosen: nothing would be left to generate.
         pinned = [row for row in range(len(x)) if rng.random() < self.pinned_share and shape[2] > 1]
         if pinned:
             x[pinned, :, :1] = batch.first_frames()[pinned]
@@ -51,11 +51,11 @@ class Teacher:
         states = [x]
         device = contexts[0].mask.device
         x = x.to(device)
-        is_generated = free.to(device)
+        free_on_device = free.to(device)
         for start, end in pairwise(self.sigmas):
             for sigma, next_sigma in pairwise(torch.linspace(start, end, self.pace + 1).tolist()):
-                # Take one Euler step. Given frames have the noise level 0, and do not change.
-                x = x + is_generated * (next_sigma - sigma) * self._guided(x, is_generated * sigma, contexts, batch)
+                # Take one Euler step. Pinned frames have the noise level 0, and do not change.
+                x = x + free_on_device * (next_sigma - sigma) * self._guided(x, free_on_device * sigma, contexts, batch)
             states.append(x.to(free.device))
         return Trajectories(torch.stack(states, dim=1), free)
 

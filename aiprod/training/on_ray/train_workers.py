@@ -42,8 +42,8 @@ def finetune_on_workers(run: Run, *, workers: int, watcher: Watcher) -> Path:
 def train_on_workers(training: Training, *, workers: int, watcher: Watcher) -> None:
     """Train a run with several workers. If the run uses GPUs, each worker gets its own.
 
-    The cluster is the one that RAY_ADDRESS names, or else a new one on this machine. Raises the run's own errors,
-    ConfigError if the cluster is open or the machine has too few GPUs, and UnavailableError if workers keep failing without progress.
+    The cluster is the one that RAY_ADDRESS names, or else a new one on this machine. Raises the run's own errors, ConfigError if that
+    cluster lacks RAY_AUTH_MODE or this machine has too few GPUs, and UnavailableError if workers keep failing without progress.
     """
     try:
         from ray.train import RunConfig, ScalingConfig, TrainingFailedError

@@ -31,13 +31,13 @@ FRAME_CACHE_BYTES = 4 * 2**30  # size of the cache of decoded frames
 # How many crops (also called windows) are cut from a cached span, on average, before another span replaces it.
 # The number is high because decoding one span takes as long as 50 training steps of the VAE on an H100.
 CROPS_PER_SPAN = 128
-# Replaces CROPS_PER_SPAN for weights that are fitted by least squares instead of trained, such as the preview network's.
-# A fit uses few crops in total, so it must change spans sooner to see many spans.
+# The same for a least-squares fit, such as the preview network's. A fit uses few crops in total, so with CROPS_PER_SPAN
+# it would see too few spans.
 FITTED_CROPS_PER_SPAN = 16
 HELD_OUT_SPANS = 16  # max number of spans that validation uses
 MAX_SPANS_PER_DECODE = 16  # max neighbouring spans of a clip that are decoded together
 # Crops are usually at least this many pixels smaller than the frame, so that their position varies.
-# When the frame is scaled to half resolution, this margin is one latent wide.
+# At half resolution the margin is 16 pixels, the width of one latent.
 CROP_MARGIN = 32
 
 Frames = UInt8[Tensor, "T H W 3"]

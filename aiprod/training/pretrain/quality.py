@@ -37,7 +37,7 @@ from aiprod_components.tensors import Frames as Pixels
 from aiprod_components.tensors import Latents
 from aiprod_components.values import VideoShape
 
-# This many spans each get a video, generated from the span's caption. If FVD is computed, every measured span gets a video.
+# Number of videos that are generated from held-out captions. If FVD is computed, one is generated for every measured span.
 NUM_SAMPLE_VIDEOS = 4
 # Max number of spans to measure if FVD or LPIPS is computed. Otherwise the limit is that of validation, HELD_OUT_SPANS.
 MAX_FVD_LPIPS_SPANS = 64

@@ -19,7 +19,7 @@ MAX_BACKGROUND_DISTANCE = 22.0  # a pixel is background if its colour is within 
 # The max distance of a measured tone from the tone that the renderer draws. It is low enough to reject a half-and-half
 # mix of two background colours, which is 32 away.
 MAX_TONE_ERROR = 20.0
-CAMERA_SPEEDS = (0.5, 0.75, 1.0, 1.25, 1.5)  # camera speeds to try, relative to the renderer's: a generated camera may differ
+CAMERA_SPEEDS = (0.5, 0.75, 1.0, 1.25, 1.5)  # multiples of the renderer's camera speed to try; a generated clip may be slower or faster
 _MIN_CORRELATION = 0.5  # min correlation between the pixels and the best of the known patterns
 
 Cameras = tuple[tuple[str, float], ...]  # (camera move, speed from CAMERA_SPEEDS) pairs

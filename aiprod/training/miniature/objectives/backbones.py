@@ -22,9 +22,8 @@ from aiprod_components.diffusion.schedulers import shifted_flow
 # In a synthetic clip, each bounce of an object makes a click. When the model learns to follow input audio, this fraction
 # of the clips has another sound instead of the click, because users record their own sounds, such as claps.
 OTHER_BOUNCE_SOUND_FRACTION = 0.5
-# In distillation, a caption may omit attributes, such as an object's colour. Each caption draws its own probability
-# of omitting an attribute, between 0 and this value.
-ATTRIBUTE_DROP = 0.3
+# In distillation, a caption omits each attribute, such as an object's colour, with a random probability of up to this value.
+MAX_OMISSION_PROBABILITY = 0.3
 
 
 class RenderedFlowRecipe(FlowRecipe):
@@ -62,7 +61,7 @@ def distillation_objective(recipe: RenderedDistillationRecipe, *, output: Path) 
     family = make_family(FAMILY, weights=str(output))
     # `weight` is how often this kind of batch is drawn. There is only one kind here, so it is always drawn.
     clips = CachedClips(size=recipe.size, num_frames=recipe.num_frames, count=recipe.count, batch=recipe.batch, weight=1, mix=recipe.mix)
-    captions = Captions(english_share=recipe.english_share, dropout=0, attribute_drop=ATTRIBUTE_DROP)
+    captions = Captions(english_share=recipe.english_share, dropout=0, attribute_drop=MAX_OMISSION_PROBABILITY)
     source = ClipSource([clips], captions, Path(recipe.cache), output, recipe.device, held_out_clips=recipe.held_out)
     cache_key = (clips, captions, recipe.seed, recipe.held_out, recipe.student_steps, recipe.pace, recipe.pinned_share)
     return DistillationObjective(

@@ -1,8 +1,8 @@
 """Train the LoRAs that move the camera in the miniature, which is the demo model.
 
 A camera move is visible only over a patterned background, and drawing such backgrounds is most of what the LoRAs must
-learn. So each of stage 1 and stage 2 has one shared LoRA, which learns the backgrounds for all moves. Stage 1 also has
-a small LoRA for each move. A stage's LoRAs are trained together, on the clips of all moves.
+learn. So all moves share one LoRA that learns the backgrounds. Stage 1 and stage 2 each have such a shared LoRA, and stage 1
+also has a small LoRA per move. A stage's LoRAs are trained together, on the clips of all moves.
 """
 
 import random
