@@ -6,7 +6,7 @@ from pathlib import Path
 from aiprod_components.errors import ConfigError
 
 PACKAGE = "deployments"
-OWN_MODULE = "ray_internals.py"  # a file by which our package is told from another
+MARKER_FILE = "ray_internals.py"  # only our package has this file
 
 
 def check_name_clash() -> None:
@@ -15,7 +15,7 @@ def check_name_clash() -> None:
     if spec is None:
         return
     folders = spec.submodule_search_locations or []
-    if not any(Path(folder, OWN_MODULE).is_file() for folder in folders):
+    if not any(Path(folder, MARKER_FILE).is_file() for folder in folders):
         found = next(iter(folders), spec.origin)
         problem = f"{found} hides AIPROD's own package `{PACKAGE}`, which has the same name"
         raise ConfigError(problem, hint=f"rename yours, or move it into another package, such as `myproject.{PACKAGE}`")

@@ -16,12 +16,12 @@ def report_of(plan: Plan, served: ServedConfig) -> dict[str, Any]:
     """Return the JSON report of a plan. `served` is the serve config that was planned for."""
     scenario = plan.scenario
     outcome = plan.verdict.outcome
-    # The plan gives each stage its own pool, even where the config puts a family's stages into one process. Say so.
+    # A config may put a family's stages into one process, but the plan always gives each stage its own replicas. Tell the user.
     shared_notes = [f"{name} has a shared process; planned with pools" for name in sorted(served.shared_families)]
     return {
         "traffic": scenario.traffic.name,
         "seconds": scenario.traffic.seconds,
-        "arrivals": len(outcome.columns),  # the number of simulated requests
+        "arrivals": len(outcome.columns),  # `columns` is the table of simulated requests, and `len` counts its rows
         "slo": str(plan.slo),
         "holds": plan.verdict.holds,  # whether the SLO is met
         "faults": list(plan.verdict.violations),

@@ -57,7 +57,7 @@ def quantile_name(quantile: float) -> str:
 
 
 def _format_above(seconds: float, limit: float) -> str:
-    """Write seconds with three digits or all whole ones, and with more where they would seem to keep the limit."""
+    """Format seconds that exceed `limit`, with at least three significant digits. Add digits if rounding would hide the excess."""
     fewest = max(len(f"{seconds:.0f}"), 3)
     texts = (f"{seconds:.{digits}g}" for digits in range(fewest, fewest + 6))
     return next((text for text in texts if not float(text) <= limit), f"{seconds:g}")

@@ -26,8 +26,7 @@ from deployments.replica.gpu.choice import GPUS, KEEP_VISIBLE, VAE_MEMORY
 Options = dict[str, Any]  # a part of a Serve config, such as an application or a deployment
 
 REPLICA_CPUS = 0.02  # `num_cpus` of a replica; Ray does not enforce it, and a small value lets the replica start on any node
-# On a shared GPU, one replica requests this fraction, nearly the whole GPU.
-# Then Ray puts no other large request there.
+# If replicas share a GPU, one of them requests this fraction, so that Ray does not consider an occupied GPU to be free.
 MAIN_REPLICA_FRACTION = 0.9
 # The fewest ranks that a multi-GPU replica may give to one video. With 1, each GPU needs the memory for a whole video.
 MIN_RANKS = 1

@@ -1,6 +1,6 @@
-"""Place and size the plugins' stages that need no GPU, in layouts that give them deployments of their own.
+"""Choose the nodes and the replica counts for plugin stages that need no GPU, when each stage has its own deployment.
 
-They run on the nodes of their model's VAE decoder. So their frames seldom leave the node, and they take no CPU time from the API's pods.
+Such a stage runs on the same nodes as its model's VAE decoder. So frames seldom cross the network, and the API's pods keep their CPUs.
 """
 
 import math
@@ -22,15 +22,15 @@ class CPUStage:
     stage_id: StageId
     cost: StageCost
     compute_seconds: float  # for an average video
-    planned_pool: str
+    planned_pool: str  # the name of its node pool
 
     @property
     def cpu_seconds(self) -> float:
-        """Its seconds together with those for encoding."""
+        """The CPU seconds per video: computing, plus encoding the video file."""
         return self.compute_seconds + self.cost.host_seconds
 
     def replicas(self, period_seconds: float) -> int:
-        """Return the replicas, each with about one core, that keep up with a video every `period_seconds`."""
+        """Return how many replicas are needed for one video every `period_seconds`. Each uses about one core."""
         return max(math.ceil((self.compute_seconds / MAX_UTILIZATION + self.cost.host_seconds) / period_seconds), 1)
 
     def deployment(self, period_seconds: float) -> Deployment:
@@ -45,7 +45,10 @@ class CPUStage:
 
 
 def find_cpu_stages(stages: Mapping[StageId, StageCost], steady_state: SteadyState, gpu: GPUKind) -> list[CPUStage]:
-    """Return the stages that no process on a GPU serves. Their declared cost counts in passes through the denoiser on `gpu`."""
+    """Return the CPU stages that are not part of a process on a GPU.
+
+    A plugin declares a stage's time as a multiple of one denoiser pass. `gpu` is the GPU on which that pass is timed.
+    """
     largest_first = sorted(steady_state.assignments, key=lambda assignment: -assignment.gpu_count)
     pools: dict[StageId, str] = {}
     for assignment in largest_first:

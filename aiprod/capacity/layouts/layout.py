@@ -38,20 +38,20 @@ class Deployment:
     """A planned Serve deployment.
 
     Two of its replicas never share a GPU, but replicas of different deployments may. For example, a VAE decoder may
-    borrow one of the GPUs that a multi-GPU denoiser has reserved.
+    "borrow" a GPU: it runs on one of the GPUs that a multi-GPU denoiser has reserved.
     """
 
     name: str
     stage_ids: tuple[StageId, ...]  # the same stage of one or more families, or all stages of a shared process
-    replicas_by_pool: Mapping[str, int]  # empty for a stage whose weights are missing
+    replicas_by_pool: Mapping[str, int]  # the replica count on each node pool (`Pool.name`); empty if the stage's weights are missing
     num_gpus: float  # what a replica requests from Ray; 0 if it needs no GPU, or borrows one
     utilization: float  # the fraction of the time for which a replica uses its GPU
     gpu_indices: tuple[int, ...] = ()  # the GPUs that the replicas run on, as indices into `Layout.gpu_kinds`
-    swaps_gpus: bool = False  # whether autoscaling can move a pool's GPUs between this deployment and others
+    swaps_gpus: bool = False  # whether autoscaling can move GPUs between this deployment and others
     vae_budget_bytes: float | None = None  # the GPU memory that a VAE's tiles may take
-    max_batch_size: int | None = None  # leaves enough memory for the other replicas on the same GPU
+    max_batch_size: int | None = None  # for a denoising stage that shares its GPU: the largest batch that fits in its part of the memory
     weight_bytes: float = 0.0  # what a replica reads when it starts
-    ranks_per_replica: int = 1  # one rank for each GPU; at each sampler step, a replica divides them among its videos
+    ranks_per_replica: int = 1  # the number of GPUs that one replica spans; it runs one process (a rank) on each
     borrowed_gpu_indices: tuple[int, ...] = ()  # the GPUs that it borrows from a multi-GPU replica, numbered within their node
     is_shared: bool = False  # whether a replica holds several stages of a model, which compute one at a time
 

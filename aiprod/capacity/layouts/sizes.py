@@ -26,8 +26,8 @@ RAY_UNITS_PER_GPU = 10_000  # Ray counts GPU requests in ten-thousandths of a GP
 SWAPPING_FRACTION = 0.6
 # Enough jobs in progress for a full batch in the denoiser, one job before it and one after it.
 MIN_JOB_SLOTS = MAX_BATCH_SIZE + 2
-# Two reasons why a layout with multi-GPU replicas leaves GPU time unused, as shown to users in `Layout.idle_reason`.
-# The second is given if the bottleneck is a process that several stages share.
+# Texts for `Layout.idle_reason`, if a layout has multi-GPU replicas. The first says that such replicas cannot divide the GPUs finely.
+# The second is for a multi-GPU replica with several stages: its GPUs wait during communication, and during single-GPU stages.
 RANK_GROUPS_IDLE_REASON = "the groups of ranks, which divide the GPUs in larger parts than single replicas"
 SHARED_GROUP_IDLE_REASON = "the ranks' exchanges, and the stages that use no ranks"
 
@@ -53,7 +53,7 @@ def size_layout(
     model_variants = list(zip(models, variants, strict=True))
     stages = {StageId(model.name, stage): cost for model, variant in model_variants for stage, cost in variant.stages.items()}
     cpu_stages = find_cpu_stages(stages, steady_state, supplies[0].gpu_kind)
-    # The CPU seconds to encode one video, and of stages without a GPU. The keys of `replica_seconds` are the processes.
+    # The CPU seconds per video, for encoding and for stages without a GPU. The keys of `replica_seconds` are the processes.
     host_seconds = sum(each.host_seconds for each in steady_state.replica_seconds) + sum(each.cpu_seconds for each in cpu_stages)
     cores = _given_cores(steady_state, cpu_stages) if machine is None else machine.cores  # the cores available for encoding
     period_seconds = max(steady_state.period_seconds, host_seconds / cores)  # between two videos, limited by the GPUs or by encoding

@@ -31,7 +31,7 @@ class PlacedStage:
     resident: float  # fraction of the weights that is on the GPU at a time
     gpus: float  # `num_gpus` of a replica
     replicas: int  # how many of its replicas may share one GPU
-    ranks: int  # GPUs that divide the work of one replica
+    ranks: int  # the number of GPUs that one replica spans
     is_certain: bool  # whether its need for memory is certain: the stage is not autoscaled, and no weights are offloaded
     # The name of the process that the stage shares with other stages, if any. In such a process only one stage computes
     # at a time, and the weights of the other stages can move to RAM.

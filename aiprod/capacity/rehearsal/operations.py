@@ -19,7 +19,7 @@ class Operation(NamedTuple):
     """Describes one GPU kernel."""
 
     flops: int  # FLOPs of a matmul, convolution or attention; 0 for any other kernel
-    moved_bytes: int  # that the kernel reads and writes
+    moved_bytes: int  # the bytes of GPU memory that the kernel reads and writes
     name: str = ""  # the name of the PyTorch operation
     precision: Precision = "16 bits"
     backend: str = DEFAULT_BACKEND  # the attention backend; it matters only for attention

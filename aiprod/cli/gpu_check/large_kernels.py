@@ -26,10 +26,11 @@ Arguments = tuple[Any, ...]
 # No other dimension of the arguments may have that size, because `take_samples` finds the token dimension by its size.
 Case = tuple[Trial, int]
 
-NO_FLOAT8_REASON = "this device does not multiply float8 by rows, as an H100 does"  # the reason for skipping an FP8 check
-# The number of tokens that are compared. It must divide every case's token count. Some kernels split the tokens into
-# equally long groups, each with its own scale, so it must also be a multiple of the number of those groups.
-# MiniMax-H3's groups need not be equally long, and do not count here: its kernel is told the group of each token.
+# The message for skipping an FP8 check on a GPU that lacks FP8 matmul with row-wise scales. An H100 has that feature.
+NO_FLOAT8_REASON = "this device does not multiply float8 by rows, as an H100 does"
+# `take_samples` cuts a tensor's tokens into this many equal parts, and the last token of each part is compared.
+# So every case's token count must be a multiple of this number. If a kernel splits the tokens into equally long
+# groups with a scale each, every group must consist of whole parts.
 COMPARED_TOKENS = 16
 OVERFLOW_ELEMENTS = 1.1 * 2**31  # elements in a kernel's first argument, so that 32-bit offsets overflow
 MEMORY_HEADROOM = 1.2  # free bytes needed per byte of arguments and results

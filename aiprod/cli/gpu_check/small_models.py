@@ -15,9 +15,9 @@ import torch
 HEAD_DIM = 128  # channels per attention head
 TEXT_WIDTH = 64  # the width of the text encoder
 LAYERS = 2  # in each text encoder and transformer
-# The factor for queries and keys. With a smaller one, attention would weight all tokens alike, which would hide a wrong kernel.
+# Scales up the random queries and keys. Otherwise attention would weight all tokens alike, which would hide a wrong kernel.
 QUERY_KEY_GAIN = 2.0
-OUTPUT_GAIN = 3.0  # the factor for the transformer's output, so that the result depends more on it than on the initial noise
+OUTPUT_GAIN = 3.0  # scales up the transformer's output, so that it affects the result more than the initial noise does
 
 
 def _wan(heads: int, *, expand_timesteps: bool = False) -> Any:

@@ -29,7 +29,7 @@ OUTPUT_HELP = "The JSON file to write. For each number of steps, it can hold two
 # The family args (`--arg`) that calibration ignores:
 # - `split` runs a model's two transformers in separate processes, but calibration runs both in this process.
 # - `magnitudes` names the file of MagCache tables, which may not exist yet.
-SERVER_ONLY_ARGS = ("split", "magnitudes")
+IGNORED_ARGS = ("split", "magnitudes")
 
 
 @with_settings
@@ -69,7 +69,7 @@ def calibrate(
     @cache
     def make(model: str) -> "Family":
         args = family_args(model, weights, arg or (), plugins=plugin or ())
-        return build_family({name: value for name, value in args.items() if name not in SERVER_ONLY_ARGS})
+        return build_family({name: value for name, value in args.items() if name not in IGNORED_ARGS})
 
     seeded_settings = [replace(exact_settings, seed=(settings.seed or 0) + number) for number in range(len(prompts))]
     plan = partial(plan_for_model, make=make, weights=weights, plugins=plugin_names(arg or (), plugin or ()))

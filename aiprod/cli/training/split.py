@@ -17,7 +17,7 @@ from aiprod_components.errors import InvalidRequestError
 if TYPE_CHECKING:
     from aiprod.training.data.split import SplitSummary
 
-MAX_TIMES = 12  # the most timestamps of skipped scenes that one warning lists
+SHOWN_TIMESTAMPS = 12  # the most timestamps of skipped scenes that one warning lists
 
 
 def split(
@@ -86,7 +86,7 @@ def _remarks_on(outcome: "SplitSummary", *, shortest: float) -> Iterator[str]:
 
 
 def _scenes_at(times: Sequence[float]) -> str:
-    more = f" and {len(times) - MAX_TIMES} more" if len(times) > MAX_TIMES else ""
+    more = f" and {len(times) - SHOWN_TIMESTAMPS} more" if len(times) > SHOWN_TIMESTAMPS else ""
     noun = "scenes" if len(times) > 1 else "scene"
-    listed = ", ".join(f"{at:.2f} s" for at in times[:MAX_TIMES])
+    listed = ", ".join(f"{at:.2f} s" for at in times[:SHOWN_TIMESTAMPS])
     return f"the {noun} at {listed}{more}"

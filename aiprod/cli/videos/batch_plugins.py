@@ -10,11 +10,11 @@ Schema = Mapping[str, Any]  # the JSON schema of a field
 
 
 class ServedPlugins:
-    """Looks up what plugins add to `models`, the entries of `GET /v1/models`."""
+    """Holds the pipelines and request fields that plugins add to a server's models. `models` is the list from `GET /v1/models`."""
 
     def __init__(self, models: Iterable[Mapping[str, Any]] = ()) -> None:
-        self.pipelines: set[str] = set()  # with the built-in ones
-        self.fields: dict[str, Schema] = {}  # of all models
+        self.pipelines: set[str] = set()  # the names of all pipelines, including the built-in ones
+        self.fields: dict[str, Schema] = {}  # the fields that plugins add to any of the models
         self._fields_by_model: dict[str, dict[str, Schema]] = {}
         for model in models:
             schemas = (each["fields"]["properties"] for each in model["pipelines"].values())
@@ -24,15 +24,15 @@ class ServedPlugins:
             self._fields_by_model |= dict.fromkeys((model["id"], *model.get("aliases", ())), own)
 
     def fields_for(self, model: object) -> Mapping[str, Schema]:
-        """Return the added fields of MODEL or MODEL/PIPELINE.
+        """Return the fields that plugins add to `model`, which is written as MODEL or MODEL/PIPELINE.
 
-        For any other name, return those of all models: the server then refuses a field that does not apply, and none is lost silently.
+        For an unknown model, return the fields of all models, so that no column is silently dropped. The server refuses a wrong field.
         """
         names = (str(model), str(model).rpartition("/")[0])
         return next((self._fields_by_model[name] for name in names if name in self._fields_by_model), self.fields)
 
 
 def read_plugin_cell(field: str, cell: Any, schema: Schema) -> Any:
-    """Return the value of a cell for a plugin's field. It stays text if the field takes text, as the title 1984 does."""
+    """Convert a table's cell to the value of a plugin's field. For a string field it is not parsed, so "1984" stays a string."""
     types = {each.get("type") for each in (schema, *schema.get("anyOf", ()))}
     return cell if "string" in types else read_cell(field, cell)[1]

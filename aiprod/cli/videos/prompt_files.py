@@ -29,7 +29,7 @@ JSON_START = re.compile(r'\s*[\[{][\s{]*"')  # the start of a JSON array or obje
 JSON_PROMPT = re.compile(r'(^|[{,])\s*"(\w*prompts?|caption)"\s*:', re.IGNORECASE)  # a line of JSON with a prompt
 ALIGNMENT = re.compile(r" {3,}")  # spaces that separate aligned columns
 COLUMN_NAME = re.compile(r"(\S{1,40}( \S{1,40}){0,3})?")  # a cell that may name a column: up to 4 words of up to 40 characters
-ROW_COLUMNS = {"custom_id", "seed", "index", "idx"}  # these words are unlikely in a prompt, so they mark a line as a table's header
+HEADER_WORDS = {"custom_id", "seed", "index", "idx"}  # these words are unlikely in a prompt, so they mark a line as a table's header
 # A table may have title lines above its header. A line with more than TITLE_LINES lines above it counts as a header only
 # if it also matches MENTIONS_PROMPT. Otherwise a prompt such as "hand,seed,soil" would be taken for a header.
 TITLE_LINES = 5
@@ -146,14 +146,14 @@ def _names_columns(line: str) -> bool:
             continue
         names = {field_of(cell) for cell in cells if cell}
         known = {
-            name for name in names if name in FIELDS or name in ROW_COLUMNS or name in PROMPT_COLUMNS or PROMPT_LIKE_COLUMN.fullmatch(name)
+            name for name in names if name in FIELDS or name in HEADER_WORDS or name in PROMPT_COLUMNS or PROMPT_LIKE_COLUMN.fullmatch(name)
         }
         has_prompts = any(word in ("prompt", "prompts") for name in names for word in name.split("_"))
         if separator in ",;" and f"{separator} " in line:  # as in a sentence
             has_several = len(known) > 1 and (has_prompts or "custom_id" in known)
             is_header = has_several or cells[0] == "prompt" or "Prompt" in cells
         else:
-            is_header = has_prompts or not known.isdisjoint(ROW_COLUMNS) or 2 * len(known) > len(names)
+            is_header = has_prompts or not known.isdisjoint(HEADER_WORDS) or 2 * len(known) > len(names)
         if is_header:
             return True
     return False
