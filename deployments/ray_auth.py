@@ -6,10 +6,10 @@ from aiprod_components.errors import ConfigError
 
 
 def refuse_open_cluster() -> None:
-    """Raise ConfigError if Ray runs without a token merely because that is the default of `ray start`.
+    """Raise ConfigError if RAY_AUTH_MODE is not set, since `ray start` then requires no token.
 
-    This process's environment tells. Serve's builders inherit that of their node, and Ray does not connect a command
-    that has a token to a cluster without one.
+    Checking this process's environment is enough. A process that builds a Serve application inherits its node's environment.
+    And Ray refuses to connect a command that has a token to a cluster that has none.
     """
     if not os.environ.get("RAY_AUTH_MODE"):
         raise ConfigError(

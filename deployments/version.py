@@ -16,7 +16,7 @@ from pathlib import Path
 
 RELEASE = "0.5.0"  # `python release.py` copies this number into the files that cannot import this module
 ROOT = Path(__file__).parents[1]
-# A file that every source tree has, and no wheel. `git archive` writes the commit's time and hash into it.
+# This file marks a source tree: wheels do not include it. `git archive` writes the commit's time and hash into it.
 STAMP = ".commit"
 
 

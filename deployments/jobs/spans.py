@@ -54,7 +54,7 @@ def attempt_trace_context(job: Job) -> TraceContext | None:
 
 
 def record_planning(job: Job, started: float) -> None:
-    """Record the time from the claim until the job is planned and its uploads are read."""
+    """Record the span for planning a claimed job and reading its uploads. In traces, this span is named `assign`."""
     if (parent := attempt_trace_context(job)) is not None:
         record(Span(span_names.ASSIGN, parent.child(), parent, started, time.time(), {span_names.JOB_ID: job.id}))
 

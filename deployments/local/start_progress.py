@@ -1,7 +1,7 @@
 """Tell `aiprod serve` that a replica is still making progress with loading, by touching a file.
 
 The libraries that download, read, convert and compile weights report no progress. But they all move data through disk or
-memory, so this module measures that. CPU time would be a bad sign of progress: a thread that waits for a hung GPU spins.
+memory, so this module measures that. CPU time would mislead: a thread uses the CPU even while it waits for a hung GPU.
 """
 
 import os

@@ -1,4 +1,4 @@
-"""Describe a call's LoRAs for its receipt, the record of what a step used. Computed and cached steps share this code."""
+"""Describe a call's LoRAs for its receipt, the record of what a step used."""
 
 from typing import Any
 
@@ -10,7 +10,7 @@ from deployments.jobs.records import AppliedLora
 
 def applied_loras(call: Call[Any]) -> list[AppliedLora]:
     """Return the LoRAs that act in a call of a denoiser or refiner. Calls of other stages have none."""
-    # COMPONENTS is ("denoiser", "refiner"), so `startswith` also matches the stage `denoiser_2`.
+    # COMPONENTS names the stages that take LoRAs: "denoiser" and "refiner". Matching by prefix includes `denoiser_2`.
     # `parts_of` yields everything that is nested in the call's fields.
     uses = [part for part in parts_of(call) if isinstance(part, LoraUse)] if call.stage.startswith(COMPONENTS) else []
     # Some models have two transformers, for high and for low noise. The call `SampleRest` runs only the low-noise

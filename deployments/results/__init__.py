@@ -1,10 +1,10 @@
 """Track the results that jobs leave in the artifact store: which jobs own them, who may reuse them, and when they are deleted.
 
-    index.py        the table of results, and that of their owners
-    job_results.py  the results of one attempt: own them, find them, add the parts of its stream
-    reports.py      index what stages have written
+    index.py        the database tables of the results, and of the jobs that own them
+    job_results.py  find a job's cached results, and register the job as their owner
+    reports.py      add the results that stages have stored to the index
     seen.py         find the steps whose frames a client already has
-    erasure.py      remove jobs, surplus results, and files without an owner
+    erasure.py      delete jobs and orphaned files, and evict results from a full cache
 
 Everything here blocks: call it in a thread.
 """

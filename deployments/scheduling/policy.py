@@ -27,9 +27,9 @@ from deployments.scheduling.state import Account, Device, History, Round, Served
 # Switching jobs is not free: it moves sampler states and LoRAs.
 SLICE_SECONDS = 0.5
 LINGER_SECONDS = 1.0  # how long a shared GPU may idle, in the expectation that the last job sends its next call
-# To save weight swaps or to fill a batch, a call may go ahead of its fair turn, but only by a limited time. That limit is the
-# longer of MIN_UNFAIR_SECONDS and the duration of UNFAIR_SWAPS swaps. Fairness then forces at most one swap in the time of
-# ten swaps, so these swaps take at most about 10% of the time.
+# Strict fairness would cause many weight swaps and small batches. So a call may run ahead of its fair turn, by up to
+# MIN_UNFAIR_SECONDS or the duration of UNFAIR_SWAPS swaps, whichever is longer.
+# The swaps that fairness still causes then take at most about 10% of the time.
 MIN_UNFAIR_SECONDS = 30.0
 UNFAIR_SWAPS = 10
 

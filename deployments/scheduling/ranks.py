@@ -1,8 +1,7 @@
 """Assign the ranks (GPUs) of a multi-GPU replica to its calls, one sampler step at a time.
 
-A call runs on a subgroup, which is a range of the replica's ranks. Each job has a class, which is its priority level.
-Only the calls of the highest class that is present get ranks. These calls share all ranks, so a lone call gets the
-whole replica.
+A call runs on a subgroup, which is a range of the replica's ranks. The calls of batch jobs get ranks only while there is no
+interactive call. All ranks are shared out, so a lone call gets the whole replica.
 
 Ranks are handed out in rounds. Each round serves the tenant with the fewest ranks relative to its scheduling weight.
 The ranks go to that tenant's calls in this order:

@@ -49,10 +49,10 @@ def routing_key(load: Load, demand: Demand) -> tuple[bool, float, bool, int, int
 
 
 def divide_replicas[T](replicas: Sequence[T], *, caller: int, callers: int) -> tuple[list[T], list[T]]:
-    """Return a caller's own replicas and the others', each in the order in which it takes them.
+    """Split a stage's replicas among `callers` processes. Return the share of number `caller`, and the rest, in order of preference.
 
-    Callers that choose at the same moment do not see each other's calls. So each begins with its own share,
-    and goes through the others' shares from the end that their owners reach last.
+    Callers that choose at the same moment do not see each other's calls, and would all pick the same replica.
+    So each prefers its own share, and tries the other callers' shares in reverse order.
     """
     shards = [list(replicas[(caller + distance) % callers :: callers]) for distance in range(callers)]
     return shards[0], [replica for shard in shards[1:] for replica in reversed(shard)]

@@ -22,8 +22,8 @@ METRICS = "metrics"
 ADMIN = "admin"  # may read the statistics of all tenants, but not their jobs
 OPERATOR = "operator"  # may manage the jobs of all tenants, but not read their files; includes READ and ADMIN
 SCOPES = (READ, WRITE, METRICS, ADMIN, OPERATOR)
-# Clients poll their jobs, so reads have a higher rate limit than other requests. By default, the limit is higher by
-# this many requests per minute for each job that a tenant may queue. For comparison, SGLang's client polls half as often.
+# Clients poll their jobs, so reads have a higher rate limit than other requests. By default, each job that a tenant may
+# queue adds this many reads per minute. That is twice as often as SGLang's client polls.
 POLLS_PER_MINUTE = 120
 LOCAL_TENANT = "local"  # the tenant of all requests on a server without keys
 MAX_RETRY_AFTER_SECONDS = 120  # max seconds that a rate-limited caller is asked to wait

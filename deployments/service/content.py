@@ -37,7 +37,7 @@ class Content:
     store: ArtifactStore
     link: str | None = None  # a URL at which the bucket serves the file directly
     data: bytes | None = None  # a preview's bytes, read at once because its file may be overwritten at any moment
-    warnings: tuple[str, ...] = ()  # those of the finished job that the file belongs to
+    warnings: tuple[str, ...] = ()  # the job's warnings, if it has finished
 
     def large_range(self, start: int, end: int) -> FileRange | None:
         """Return the byte range if it is large enough for Serve's proxy to send it, or None if the ingress sends it.

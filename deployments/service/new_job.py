@@ -29,16 +29,16 @@ def new_job(planned: PlannedRequest, *, tenant: str) -> tuple[NewJob, dict[str, 
         cost=cost_of(planned.plan),
         priority=planned.priority,
         webhook_url=planned.webhook_url,
-        work=to_text(graph_of(planned.plan)),  # the compute that each step needs, and which steps feed which
+        work=to_text(graph_of(planned.plan)),  # the compute that each step needs
         end_user=planned.user,
     )
     if planned.metadata:
         job = replace(job, shown={**job.shown, METADATA: dict(planned.metadata)})
     if planned.deadline_seconds is not None:
         job = replace(job, shown={**job.shown, DEADLINE_SECONDS: planned.deadline_seconds})
-    # A "loss" is a warning that part of the input is not used. The server can later rebuild a job's request, so that a
-    # client can send it again (`stored_requests.py`). IS_PARTIAL adds `allow_partial` to that rebuilt request.
-    # A changed size does not need `allow_partial`, since the rebuilt request names the resulting size.
+    # A "loss" is a warning that part of the input is not used. IS_PARTIAL records that repeating the request needs
+    # `allow_partial`, for when a client asks for the job's request to send it again (`stored_requests.py`).
+    # A changed size is exempt, because the repeated request names the resulting size.
     if any(loss.field != "size" for loss in planned.losses):
         job = replace(job, shown={**job.shown, IS_PARTIAL: True})
     if planned.extends is not None:

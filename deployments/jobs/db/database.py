@@ -57,7 +57,7 @@ class Database:
         self.name = show_url(engine.url)
         self.identity: str | None = None  # the database's id when the server started
         self.is_outdated = False  # if set, the tables still need a migration, and writes are refused
-        # The engine with the options for writing. The commits of `_writers[True]` are durable: they wait for the disk.
+        # Two engines for write transactions, keyed by `durable`: whether a commit waits for the disk.
         self._writers = {durable: engine.execution_options(writes=True, durable=durable) for durable in (True, False)}
         self._open = threading.local()  # the write transaction that each thread has open
         # Whether PostgreSQL's LISTEN works. It does not with SQLite, or behind a connection pooler.

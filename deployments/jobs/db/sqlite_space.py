@@ -31,10 +31,10 @@ LOG_WRITES_PER_PAGE = 3
 # The max fraction of the spare file that a deletion borrows. The rest lets the database grow when the log is merged into it.
 LOAN_FRACTION = 0.8
 PIECE_BYTES = 1 << 16  # the step by which the spare file grows or shrinks
-# Three timeouts. A query that still reads the log blocks the reuse of the log, and its truncation.
-WAIT_SECONDS = 5.0  # before the log is reused: max wait for the lock on the spare file, and for queries
-BRIEF_SECONDS = 0.1  # when the log is truncated: max wait for queries; short, because writes are blocked meanwhile
-REWRITE_SECONDS = 60.0  # when the whole database is rewritten (VACUUM): max wait for a running write, and then for queries
+# The log cannot be reused or truncated while a query reads it. These three timeouts limit the wait for such queries.
+WAIT_SECONDS = 5.0  # to reuse the log; also the timeout for locking the spare file
+TRUNCATE_SECONDS = 0.1  # to truncate the log; short, because writes are blocked meanwhile
+REWRITE_SECONDS = 60.0  # to rewrite the whole database (VACUUM); also the timeout for a running write to end first
 
 
 class SqliteSpace:
@@ -112,7 +112,7 @@ class SqliteSpace:
             if time.monotonic() >= deadline:
                 problem = problem or "another program is reading it"
                 break
-            time.sleep(BRIEF_SECONDS)
+            time.sleep(TRUNCATE_SECONDS)
         if problem is not None:
             way_out = f'mend that, and run: sqlite3 {self._file} "VACUUM; PRAGMA wal_checkpoint(TRUNCATE)"'
             raise DatabaseUnavailableError(
@@ -121,7 +121,7 @@ class SqliteSpace:
 
     def _truncate_log(self) -> bool:
         self._query_value("PRAGMA wal_checkpoint(PASSIVE)")  # most of the work, which lets writers go on
-        return self._query_value("PRAGMA wal_checkpoint(TRUNCATE)", seconds=BRIEF_SECONDS) == 0
+        return self._query_value("PRAGMA wal_checkpoint(TRUNCATE)", seconds=TRUNCATE_SECONDS) == 0
 
     def run_with_spare[T](self, write: Callable[[], T]) -> T:
         """Call a function, and again with more spare space for as long as it raises StorageFullError."""

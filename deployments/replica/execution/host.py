@@ -15,8 +15,8 @@ from deployments.replica.execution.output_queue import OutputFinishers
 from deployments.scheduling.gate import Gate
 from deployments.scheduling.job_priority import JobClass, JobPriority
 
-# The "compute thread" is the replica's one thread that runs the model. If the model runs on the CPU, that thread also
-# does any host work on fewer bytes than this.
+# If the model runs on the CPU, work on fewer bytes than this is not worth handing to a host thread. It stays in the
+# "compute thread", the replica's one thread that runs the model.
 SMALL_BYTES = 2_000_000
 LIGHT_FRACTION = 1 / 16  # a call that needs at most this fraction of `host_bytes` does not wait behind larger ones
 MAX_THREADS = 64  # host threads that prepare calls, and fetch and store data; they start on demand

@@ -13,7 +13,7 @@ from deployments.service.documents.videos import whole_seconds
 
 MAX_HOURS = 168  # the longest completion window of a batch: a week
 NO_HOLDS = Holds()  # a hold is an operator's pause of the queue or of a tenant; this value means that nothing is paused
-# The error that a failed batch shows, and each of its lines that has no result.
+# The error of a failed batch. Each of the batch's lines without a result gets this error too.
 INPUT_LOST_ERROR = {"code": "batch_failed", "message": "the server has lost the input file; send the lines without a result again"}
 
 Purpose = Literal["batch", "batch_output", "vision", "user_data"]

@@ -21,9 +21,9 @@ ABSENT = "ABSENT"  # the status of an application that Serve does not know
 FINGERPRINT_DIGITS = 12  # digits of a weights fingerprint that are shown
 # The reason that is shown for a model that has jobs, but is not in the config.
 UNSERVED_REASON = "this server's config has no such model; its queued jobs will fail"
-# No utilization is shown for these stages. They answer many calls at once, so time spent in calls says little about load.
+# These stages answer many calls at once, so the time that they spend in calls says little about their load.
 # `engine` is the stage that forwards requests to a remote server.
-WITHOUT_DEVICE = (MODERATOR, "engine")
+STAGES_WITHOUT_UTILIZATION = (MODERATOR, "engine")
 # A pool counts as delaying jobs once its utilization reaches SATURATED_UTILIZATION, or its mean wait reaches LONG_WAIT_SECONDS.
 SATURATED_UTILIZATION = 0.85
 LONG_WAIT_SECONDS = 1.0
@@ -196,7 +196,7 @@ class Pool:
     def load_of(self, stages: Sequence[Stage]) -> Load:
         """Return the load that some of its stages put on the pool."""
         busy = None
-        if self._replicas and not any(stage.name in WITHOUT_DEVICE for stage in stages):
+        if self._replicas and not any(stage.name in STAGES_WITHOUT_UTILIZATION for stage in stages):
             busy = round(_total(stages, "busy_seconds") / self._seconds, 3)
         waits = _total(stages, "waits")
         unclaimed: dict[str, int] = defaultdict(int)
