@@ -22,7 +22,7 @@ def _is_untuned(weights: str) -> bool:
     if not (name := pipeline_class(weights)).isidentifier():
         return False
     rows = [kind for kind in KINDS if (kind.class_name or kind.pipeline.name) == name]
-    if not rows or not all(kind.config_values for kind in rows):  # the class decides
+    if not rows or not all(kind.config_values for kind in rows):  # the class name settles it, without reading any config
         return not rows
     try:
         folder, _ = open_folder(weights)

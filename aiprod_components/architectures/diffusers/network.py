@@ -44,11 +44,11 @@ class PassRequest:
     A sampler step can have several passes, such as one with the prompt and one with the negative prompt.
     `number` is the index of this pass within its step.
 
-    A pass can skip the transformer's blocks, and reuse their residual (what they added to the hidden states).
-    `residuals` is the residual that the same pass had in an earlier step. With the model's option `cache`, the
-    pass computes the first block, and then decides whether to skip the others. Without that option, a pass that
-    has `residuals` always skips the blocks. If `caches_residuals` is true, the pass returns its own residual too, for
-    a later step to reuse.
+    Two fields serve step skipping. A residual is the output of the transformer's blocks minus their input.
+
+    - `residuals`: those cached in an earlier step, which may be added to the input instead of running the blocks.
+      If this is None, all blocks run. Otherwise `BlockRunner` decides.
+    - `caches_residuals`: whether to return this pass's residuals, so that a later step can reuse them.
     """
 
     transformer: str  # the part's name: "transformer" or "transformer_2"

@@ -24,7 +24,7 @@ class OutlinedDiffusers(OutlinedLoras, DiffusersFamily):
         if type(network).__name__ == "MochiTransformer3DModel":
             _run_on_the_host(network.get_submodule("rope"))  # it uses autocast, which the meta device does not support
         if type(network).__name__ == "ZImageTransformer2DModel":
-            # From diffusers 0.44 on, each of its layers turns autocast off for its tensors' device, where no hook can reach.
+            # From diffusers 0.44 on, Z-Image calls autocast inside its layers. Hooks cannot intercept that, so patch torch.
             cast(Any, torch.amp).autocast = _AutocastWithMeta
         return network
 
@@ -38,7 +38,7 @@ class OutlinedDiffusers(OutlinedLoras, DiffusersFamily):
 
 
 class _AutocastWithMeta(torch.autocast):
-    """Is `torch.autocast`, but takes the meta device for the CPU. torch itself raises for it, even to turn autocast off."""
+    """A `torch.autocast` that treats the meta device as the CPU. The original raises on meta, even with `enabled=False`."""
 
     def __init__(self, device_type: str, *args: Any, **kwargs: Any) -> None:
         super().__init__("cpu" if device_type == "meta" else device_type, *args, **kwargs)

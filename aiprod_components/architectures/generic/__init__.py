@@ -1,7 +1,7 @@
-"""Declare the `generic` architecture, which serves any video pipeline of diffusers or of a plugin that no other one is tuned for.
+"""Declare the `generic` architecture, the fallback for video pipelines (from diffusers or a plugin) that have no tuned architecture.
 
-The denoiser calls the pipeline as it is (`stages.py`). The text encoder and the VAE decoder get stages of their own only if the
-pipeline's source shows that this changes no result (`splits.py`). `inspection.py` reads what the pipeline takes.
+The denoiser calls the unmodified pipeline (`stages.py`). The text encoder and the VAE decoder get stages of their own only if the
+pipeline's source shows that this changes no result (`splits.py`). `inspection.py` finds the pipeline's parameters and defaults.
 """
 
 from aiprod_components.architectures.generic.options import GenericOptions
@@ -19,7 +19,7 @@ ARCHITECTURE = Architecture[Family](
     unknown_arg_error="{option} is no option of {name}, which takes the generic path; its options are {options}",
     make=Lazy(f"{__name__}.family:make"),
     loads_plugin_classes=True,
-    stages={  # each family names the networks of its stages
+    stages={  # no networks are listed here, since they differ from model to model
         "prompt_enhancer": PROMPT_ENHANCER,
         "text_encoder": StageCode(
             f"{__name__}.stages:GenericPromptEncoder", exists=lambda family: bool(family.networks_of("text_encoder"))

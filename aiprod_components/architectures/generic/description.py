@@ -1,4 +1,4 @@
-"""Define what is known of a folder's pipeline before it is loaded, as plain data."""
+"""Define the dataclasses that describe a model's diffusers pipeline before its weights are loaded."""
 
 from dataclasses import dataclass
 from typing import Any
@@ -21,20 +21,20 @@ class Index:
 
     @property
     def plugins(self) -> list[str]:
-        """The plugins whose classes it names, the pipeline's first."""
+        """The names of the plugins that supply these classes. If one supplies the pipeline's class, it comes first."""
         libraries = dict.fromkeys(library for library, _ in (self.pipeline, *self.parts.values()))
         return [library.removeprefix(PLUGIN_LIBRARY) for library in libraries if library.startswith(PLUGIN_LIBRARY)]
 
 
 @dataclass(frozen=True)
 class Description:
-    """What the classes of a pipeline and of its parts say about it.
+    """The facts that `inspection.py` reads from a pipeline's class and from the classes of its parts.
 
     - `networks`: the number of parameters of each part that has weights.
-    - `text_encoders`: the networks that the stage `text_encoder` can take over.
-    - `decoding`: the method that the stage `vae_decoder` can take over, or None.
-    - `lora_loader`: the name of diffusers' class that reads its LoRAs, or None.
-    - `max_tokens`: how many tokens of a prompt it reads, or None if it does not say.
+    - `text_encoders`: the networks that can run in a separate stage, `text_encoder`.
+    - `decoding`: the method, such as "vae.decode", that can run in the stage `vae_decoder`. With None, the denoiser decodes.
+    - `lora_loader`: the name of diffusers' LoRA loader class for this pipeline, or None.
+    - `max_tokens`: the max prompt length in tokens, or None if it is unknown.
     """
 
     signature: Signature

@@ -1,6 +1,6 @@
-"""Describe a folder's pipeline, without loading torch into a process that only plans.
+"""Inspect a model's diffusers pipeline, in a child process if this process has not imported torch.
 
-Such a process asks a child, which runs this module. The start cache stores the answer for all processes of the machine.
+Inspection needs torch, which processes that only plan requests must not load. The result is cached on disk, in the start cache.
 """
 
 import json
@@ -18,7 +18,7 @@ from aiprod_components.families.fingerprint import files_in, fingerprint_of
 from aiprod_components.plugins.entry_points import digest_of_plugin
 from aiprod_components.start_cache import SMALL_ENTRY_BYTES, start_cache
 
-MAX_SECONDS = 900  # for the child, which imports torch and diffusers
+MAX_SECONDS = 900  # the child's timeout; it has to import torch and diffusers
 _QUESTION = TypeAdapter(tuple[Path, Index])
 _ANSWER = TypeAdapter(Description)
 
@@ -44,7 +44,7 @@ def _answer(question: bytes) -> bytes:
 
 
 def _ask_child(question: bytes, folder: Path) -> bytes:
-    # The child finds the packages that this process finds, and takes no GPU memory. `-P` adds no current folder to them.
+    # Give the child this process's import path, and no GPU. `-P` keeps the current folder off that path.
     environment = os.environ | {"PYTHONPATH": os.pathsep.join(filter(None, sys.path)), "CUDA_VISIBLE_DEVICES": ""}
     command = [sys.executable, "-P", "-m", __name__]
     try:

@@ -28,10 +28,10 @@ from aiprod_components.families.signature import Signature
 from aiprod_components.values import LatentGrid, VideoShape
 
 FRAME_OUTPUTS = ("frames", "video", "videos")  # the first field of a video pipeline's output has one of these names
-# The attributes in which pipelines have their VAE's compression.
+# The attribute names under which pipelines store their VAE's temporal and spatial compression ratios.
 TIME_FACTORS = ("vae_scale_factor_temporal", "vae_temporal_compression_ratio", "vae_temporal_scale_factor")
 SPACE_FACTORS = ("vae_scale_factor_spatial", "vae_spatial_compression_ratio", "vae_spatial_scale_factor", "vae_scale_factor")
-# The default video, as far as neither the signature nor the denoising network's config has one. 49 frames suit most VAEs.
+# The video's shape, for values that have no default in the pipeline's signature or its denoiser's config. 49 frames suit most VAEs.
 FALLBACK = VideoShape(49, 512, 512, 16.0)
 
 
@@ -49,10 +49,10 @@ def inspect_pipeline(folder: Path, index: Index) -> Description:
     if not networks:
         raise CheckpointError(f"{folder / INDEX} names no network that {kind.__name__} takes", hint="fetch the file again")
     others = {name: load_without_weights(each, folder / name) for name, each in classes.items() if name not in networks}
-    # A constructor may load a part itself, as Cosmos does with its guardrail. This pipeline never runs, so it needs none.
+    # Some constructors load a missing part themselves, such as Cosmos's guardrail. Pass an empty module to prevent that.
     self_made = {name: nn.Module() for name in _parts_made_by(kind) if name not in classes}
     pipeline = _build_without_weights(folder, index, networks | others | self_made)
-    # Another stage would load such a part again. And the source of a plugin's class need not be what runs.
+    # If split into stages, a pipeline would load its own parts in each. Plugins' classes stay whole too: their source may mislead.
     can_split = is_of_diffusers(kind) and not self_made and all(getattr(pipeline, name, None) is networks[name] for name in networks)
     declared = declared_by(kind)
     config = next((networks[name].config for name in networks if name.startswith(DENOISING_PARTS)), dict[str, Any]())

@@ -1,7 +1,7 @@
-"""Undo what a pipeline's call changes in its networks, which all requests share.
+"""Restore a pipeline's networks after each call, so that one request's changes do not affect the next request.
 
-That covers each module's attributes, config, attention processor, layers, hooks and dtype. Weights are not copied,
-so values that are written into them in place stay.
+This restores each module's attributes, config, attention processor, layers, hooks and dtype. Weights are not copied,
+so in-place changes to their values are not undone.
 """
 
 from collections import OrderedDict
@@ -13,7 +13,7 @@ from diffusers.hooks.hooks import HookRegistry
 from torch import nn
 
 Undo = Callable[[], None]
-SETTINGS_OBJECTS = ("config", "processor")  # a module's attributes whose own attributes are restored too
+SETTINGS_OBJECTS = ("config", "processor")  # the contents of `module.config` and `module.processor` are restored too
 
 
 @contextmanager
@@ -33,7 +33,7 @@ def _save_module(module: nn.Module) -> Iterator[Undo]:
     registry = next((each for each in attributes.values() if isinstance(each, HookRegistry)), None)
     if registry is not None:
         yield _save_registry(registry)
-    # A registry rewrites `forward` itself. Group offloading removes some of its hooks in the first pass, and they must not return.
+    # diffusers' `HookRegistry` manages `forward`. Restoring it would bring back hooks that group offloading removes in its first pass.
     yield _save_attributes(module, except_for=() if registry is None else ("forward",))
     for name in SETTINGS_OBJECTS:
         if hasattr(attributes.get(name), "__dict__"):
@@ -41,7 +41,7 @@ def _save_module(module: nn.Module) -> Iterator[Undo]:
 
 
 def _save_registry(registry: HookRegistry) -> Undo:
-    """Return a function that removes the hooks of diffusers which are added from now on."""
+    """Return a function that removes every hook that is added to the registry after this call."""
     known = set(registry.hooks)
 
     def undo() -> None:
@@ -54,7 +54,7 @@ def _save_registry(registry: HookRegistry) -> Undo:
 def _save_attributes(owner: object, *, except_for: Collection[str] = ()) -> Undo:
     """Return a function that restores an object's attributes, and the items of its dicts, lists and sets.
 
-    PyTorch has a module's layers, parameters, buffers and hooks in such dicts. They are refilled, since hooks' handles refer to them.
+    PyTorch stores layers, parameters, buffers and hooks in such dicts. They are restored in place, since hook handles point to them.
     """
     attributes: dict[str, Any] = vars(owner)
     saved = {name: value for name, value in attributes.items() if name not in except_for}

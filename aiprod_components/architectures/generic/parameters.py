@@ -13,40 +13,40 @@ from aiprod_components.architectures.generic.splits import names_in, source_of
 from aiprod_components.errors import CheckpointError
 from aiprod_components.families.signature import Kind, MediaParameter, Parameter, Signature
 
-COMMON = ("prompt", "height", "width", "generator", "seed", "output_type")  # filled for every request
-LENGTHS = ("num_frames", "frames", "video_length")
-RATES = ("fps", "frame_rate", "target_fps")
-# These keep their defaults. A request makes one video, has the model's window of tokens, and names no file or device of the server.
-NOT_OFFERED = re.compile(
+COMMON = ("prompt", "height", "width", "generator", "seed", "output_type")  # parameters that the server fills for every request
+LENGTHS = ("num_frames", "frames", "video_length")  # the names that the parameter for the number of frames may have
+RATES = ("fps", "frame_rate", "target_fps")  # the names that the parameter for the frame rate may have
+# The parameters that a request may not set, such as the batch size, the prompt's max length, and the server's files and devices.
+HIDDEN_PARAMETERS = re.compile(
     r"_.*|return_.*|callback.*|num_\w+_per_prompt|batch_size|max_sequence_length|(.*_)?(path|file|url|dir|folder|device|dtype)s?(_.*)?"
-    r"|.*(safety|guardrail).*"  # nor can it turn off a check that the model's makers have built in
+    r"|.*(safety|guardrail).*"  # the model's built-in safety checks
 )
-IMAGE_FIELDS = {"image": "image", "last_image": "last_frame", "reference_images": "reference_images"}  # by parameter
+IMAGE_FIELDS = {"image": "image", "last_image": "last_frame", "reference_images": "reference_images"}  # parameter -> request field
 VIDEO = re.compile(r"(\w+_)?video|conditioning_frames")
-MEDIA = re.compile(r"(\w+_)?(image|video|condition)s?|mask|conditioning_frames")  # with or without a field that fills it
-FROM_IMAGE = re.compile(r"Image(To|2)Video|(?<!T)I2V")  # these classes need `image`, even if it has a default
-# The main inputs, by class, that no request may send. Sana's text has numbers of frames, which it allocates without a limit.
-UNBOUNDED = {"SanaWMPipeline": "action"}
-KINDS: dict[type, Kind] = {float: "float", int: "int", bool: "bool", str: "str"}  # of a union, the first of these counts
+MEDIA = re.compile(r"(\w+_)?(image|video|condition)s?|mask|conditioning_frames")  # even those that no request field fills
+IMAGE_TO_VIDEO_CLASS = re.compile(r"Image(To|2)Video|(?<!T)I2V")  # these pipelines need `image`, even if it has a default
+# Required parameters that are unsafe to take from a request. SanaWM allocates as many frames as its `action` string asks for.
+UNBOUNDED_PARAMETERS = {"SanaWMPipeline": "action"}
+KINDS: dict[type, Kind] = {float: "float", int: "int", bool: "bool", str: "str"}  # a union type gets the first kind that matches
 MAX_DESCRIPTION = 300  # characters
 
 
 @dataclass(frozen=True)
 class Declared:
-    """A parameter of `__call__`. `is_inherited`: a subclass passes it on in `**kwargs`. `owner` names the class that declares it."""
+    """A parameter of a pipeline's `__call__`."""
 
     parameter: inspect.Parameter
     description: str
-    is_inherited: bool
-    owner: str = ""
+    is_inherited: bool  # whether a parent class declares it, and receives it through `**kwargs`
+    owner: str = ""  # the name of the class that declares it
 
     @property
     def is_unbounded(self) -> bool:
-        return UNBOUNDED.get(self.owner) == self.parameter.name
+        return UNBOUNDED_PARAMETERS.get(self.owner) == self.parameter.name
 
     @property
     def is_required(self) -> bool:
-        is_main_input = self.is_unbounded or (self.parameter.name == "image" and FROM_IMAGE.search(self.owner) is not None)
+        is_main_input = self.is_unbounded or (self.parameter.name == "image" and IMAGE_TO_VIDEO_CLASS.search(self.owner) is not None)
         return (is_main_input or self.parameter.default is inspect.Parameter.empty) and not self.is_inherited
 
 
@@ -55,7 +55,7 @@ def is_of_diffusers(kind: type) -> bool:
 
 
 def declared_by(kind: type) -> dict[str, Declared]:
-    """Return the parameters of a pipeline class. A `__call__` with `**kwargs` also takes those of its parent's."""
+    """Return the parameters of a pipeline class. If its `__call__` has `**kwargs`, the parent class's parameters are included."""
     found: dict[str, Declared] = {}
     for depth, owner in enumerate(each for each in kind.__mro__ if "__call__" in vars(each)):
         function = vars(owner)["__call__"]
@@ -86,7 +86,7 @@ def read_signature(kind: type) -> Signature:
     rate = next((plain[name] for name in RATES if name in plain), None)
     media = tuple(_find_media(declared, plain, has_length=length is not None))
     filled = {*COMMON, *(each.name for each in (length, rate, *media) if each is not None)}
-    settings = tuple(each for name, each in plain.items() if name not in filled and not NOT_OFFERED.fullmatch(name))
+    settings = tuple(each for name, each in plain.items() if name not in filled and not HIDDEN_PARAMETERS.fullmatch(name))
     filled |= {each.name for each in settings}
     if missing := [name for name, each in declared.items() if each.is_required and name not in filled]:
         problem = f"{kind.__name__} needs the argument {missing[0]}, which no request can send"

@@ -1,6 +1,6 @@
-"""Find in the source of a diffusers pipeline whether its text encoder and its decoder can run in other stages, with equal results.
+"""Analyze a diffusers pipeline's source, to decide whether its text encoder and VAE decoder can run as separate stages.
 
-Each rule accepts only a form of code that is known to be safe. With any other form, the pipeline does that work itself.
+A split must not change the result, so only known code patterns are accepted. Otherwise that work stays in the denoiser stage.
 """
 
 import ast
@@ -17,16 +17,16 @@ from diffusers.pipelines.pipeline_utils import DiffusionPipeline
 ENCODE_PROMPT = "encode_prompt"
 VAE_DECODE = "vae.decode"
 DECODE_LATENTS = "decode_latents"
-DESCRIPTIVE = ("config", "dtype")  # the members that are equal in a network without weights
-LATENT_TEST = re.compile(r"(not )?output_type [!=]= 'latent'")
-# The statements that may follow the postprocessing of the frames `{0}`.
+METADATA_ATTRIBUTES = ("config", "dtype")  # attributes of a network that can be read without loading its weights
+LATENT_TEST = re.compile(r"(not )?output_type [!=]= 'latent'")  # the condition by which `__call__` decides whether to decode
+# A regex for the harmless statements that may end `__call__`, after decoding. `{0}` stands for the variable that holds the frames.
 ENDING = r"self\.maybe_free_model_hooks\(\)|self\._\w+ = None|if not return_dict:\s+return \(?{0},?\)?|return \w+\((\w+=)?{0}\)"
 
 
 @cache
 def source_of(function: Any) -> ast.FunctionDef:
     """Parse a function. Raises OSError or TypeError if it has no source."""
-    block = ast.parse("if True:\n" + textwrap.indent(inspect.getsource(function), " "))  # `dedent` fails on texts with unindented lines
+    block = ast.parse("if True:\n" + textwrap.indent(inspect.getsource(function), " "))  # `dedent` fails if a string has unindented lines
     return next(node for node in ast.walk(block) if isinstance(node, ast.FunctionDef))
 
 
@@ -37,10 +37,10 @@ def names_in(nodes: Iterable[ast.AST], context: type[ast.expr_context] = ast.Loa
 
 @dataclass
 class Uses:
-    """What some code does with `self`, including the methods that it calls.
+    """The attributes of `self` (the pipeline) that some code uses or assigns, directly or in the methods that it calls.
 
     `members` has ("vae", "decode") for `self.vae.decode`, and ("vae", "") for `self.vae` alone.
-    `is_unknown`: `self` goes where it cannot be followed.
+    `is_unknown` means that the analysis is incomplete, for example because `self` is passed to another function.
     """
 
     members: set[tuple[str, str]] = field(default_factory=set[tuple[str, str]])
@@ -53,11 +53,11 @@ class Uses:
 
     def computing(self, networks: Collection[str]) -> set[str]:
         """Return those of the `networks` whose weights the code may need."""
-        return {name for name, member in self.members if name in networks and member not in DESCRIPTIVE}
+        return {name for name, member in self.members if name in networks and member not in METADATA_ATTRIBUTES}
 
 
 def uses_of(kind: Any, nodes: Iterable[ast.AST], *, without: ast.AST | None = None) -> Uses:
-    """Follow `self` through code of the pipeline class `kind`. The expression `without` does not count."""
+    """Collect the uses of `self` in `nodes`, which are code of the pipeline class `kind`. The expression `without` is ignored."""
     uses = Uses()
     followed = set[str]()
     waiting = list(nodes)

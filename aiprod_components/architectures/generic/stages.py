@@ -1,7 +1,7 @@
-"""Run a pipeline as it is, in one stage or in up to three.
+"""Run an unmodified diffusers pipeline, either whole in the denoiser stage, or split over up to three stages.
 
-The text encoder stage calls the pipeline until `encode_prompt` returns. The denoiser calls it with that result, and stops it
-where it would decode. The decoder goes on from there. `splits.py` decides which of these cuts a pipeline allows.
+The text encoder stage runs the pipeline until `encode_prompt` returns. The denoiser runs it with that result, and stops it just
+before VAE decoding. The decoder stage then decodes the latents. `splits.py` decides which of these splits are safe for a pipeline.
 """
 
 import copy
@@ -48,7 +48,7 @@ OUTPUT_TYPE = "np"
 
 
 class _Reached(BaseException):
-    """Ends a pipeline's call where another stage goes on. It is no `Exception`, so that the pipeline does not catch it."""
+    """Raised to stop a pipeline where the next stage takes over. As a `BaseException`, it passes the pipeline's `except Exception`."""
 
     def __init__(self, value: Any) -> None:
         super().__init__()

@@ -41,18 +41,18 @@ def network_class(library: str, name: str) -> Any:
     """
     if library.startswith(PLUGIN_LIBRARY):
         return load_code(load_plugin(library.removeprefix(PLUGIN_LIBRARY)).classes[name])
-    if library == "ltx2" and hasattr(import_module("diffusers"), name):  # from diffusers 0.44 on, the old place gives a warning
+    if library == "ltx2" and hasattr(import_module("diffusers"), name):  # diffusers 0.44 warns on imports from `pipelines.ltx2`
         library = "diffusers"
     module = library if library in ("diffusers", "transformers") else f"diffusers.pipelines.{library}"
     return getattr(import_module(module), name)
 
 
 def attention_of(kind: Any) -> str:
-    """Return the attention that transformers chooses by default for a class.
+    """Return the attention implementation that transformers uses by default for a class.
 
-    It is always named, since a config could otherwise name an implementation that transformers would download and run.
+    Callers pass it explicitly. Otherwise a model's config could name an implementation that transformers would download and run.
     """
-    return "sdpa" if kind._supports_sdpa else "eager"  # the declaration has no public name
+    return "sdpa" if kind._supports_sdpa else "eager"  # transformers has no public attribute for this
 
 
 def load_network(

@@ -1,6 +1,6 @@
-"""Find the classes that a folder's index names among those that plugins list in `Plugin(diffusers=[...])`.
+"""Detect whether a model's index (`model_index.json`) names a class that a plugin declares in `Plugin(diffusers=[...])`.
 
-The index only chooses by name. What is imported is what the plugin has declared.
+The index can only select a declared class by its name. It cannot make the server import any other code.
 """
 
 from collections.abc import Mapping
@@ -12,21 +12,21 @@ from aiprod_components.architectures.hf.hub_folder import fetch_index
 from aiprod_components.errors import CheckpointError
 from aiprod_components.plugins import Plugins, read_names
 
-PLUGIN_LIBRARY = "plugin:"  # with a plugin's name after it, this stands in the place of a library
+PLUGIN_LIBRARY = "plugin:"  # in a (library, class) pair, the library of a plugin's class is "plugin:NAME"
 
 
 def parts_in(index: Config) -> dict[str, list[Any]]:
-    """Return an index's entry for each part that the folder has. A valid one is [library, class]."""
+    """Return the index's entries for the model's parts, such as `vae`. A valid entry is [library, class]."""
     return {name: entry for name, entry in index.items() if not name.startswith("_") and _names_class(entry)}
 
 
 def _names_class(entry: Any) -> bool:
-    """Return whether an entry is a part's. A setting of the pipeline may be a list too, of numbers."""
+    """Return whether an entry is a list that begins with a string. A list of numbers is a pipeline setting, not a part."""
     return isinstance(entry, list) and any(isinstance(item, str) for item in entry[:1])
 
 
 def names_plugin_class(args: Mapping[str, Any]) -> bool:
-    """Return whether a model's index names a class of one of its plugins. Raises ConfigError if they cannot be loaded."""
+    """Return whether a model's index names a class from one of the model's plugins. Raises ConfigError if a plugin fails to load."""
     if not args.get("plugins"):
         return False
     plugins = Plugins.load(read_names(args["plugins"]))

@@ -38,7 +38,7 @@ class TileSize:
 
 @dataclass(frozen=True)
 class Scale:
-    """The size of one latent in a tensor's own units: `frames` x `side` x `side`. It tells latents from pixels."""
+    """How many positions of a tensor correspond to one latent: `frames` in time, and `side` in height and in width."""
 
     frames: int
     side: int
