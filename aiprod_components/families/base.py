@@ -31,7 +31,7 @@ from aiprod_components.families.signature import Signature
 from aiprod_components.files.file_changes import FileSnapshot
 from aiprod_components.files.presence import is_dir, is_file, list_matches
 from aiprod_components.hub.repositories import HubName, fetch_model, repository_of
-from aiprod_components.lora.description import COMPONENTS
+from aiprod_components.lora.description import LORA_STAGES
 from aiprod_components.lora.lookup import LoraLookup
 from aiprod_components.lora.lookup import listing_loras_once as listing_loras_once
 from aiprod_components.media.output.options import Encoding
@@ -238,7 +238,7 @@ class Family(LoraLookup):
                 fetch_model(name)
         if stage == FLOW_STAGE and self.flow_estimator is not None:
             self.flow_estimator.fetch()
-        may_use_hub_loras = self.hub_names and stage.startswith(COMPONENTS)
+        may_use_hub_loras = self.hub_names and stage.startswith(LORA_STAGES)
         for file in self.lora_files.values() if may_use_hub_loras else ():
             if name := self.hub_names.get(file):
                 name.fetch([""])

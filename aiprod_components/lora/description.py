@@ -32,7 +32,7 @@ DISTILLED = "distilled"  # name of the LoRA for few-step sampling
 # An in-context LoRA follows a reference video. In LTX-2's in-context LoRAs, this header field says how many times smaller
 # the reference is than stage 1's video. Our own name for the field is `downscale`.
 REFERENCE_FACTOR = "reference_downscale_factor"
-COMPONENTS = ("denoiser", "refiner")  # the stages whose networks take LoRAs
+LORA_STAGES = ("denoiser", "refiner")  # the stages whose networks take LoRAs
 
 # The header fields that the sidecar may override:
 # - component: the stage that the LoRA is for, or "both".
@@ -145,7 +145,7 @@ def describe_lora(file: Path, *, family: str, weights: Mapping[str, Shapes], rea
         changing = fault if isinstance(error, FileChangingError) else None
     is_placed = not metadata.keys().isdisjoint(("component", "refines", "control"))
     taken_for = None if is_placed else stage_1_kind(file)
-    wished = _wished_stages(metadata) if taken_for is None else COMPONENTS[:1]
+    wished = _wished_stages(metadata) if taken_for is None else LORA_STAGES[:1]
     misfits = {stage: find_shape_mismatch(layout.shapes, weights[stage]) for stage in wished if stage in weights}
     stages = tuple(stage for stage, reason in misfits.items() if reason is None)
     fault = fault or (None if stages else next(iter(misfits.values())))
@@ -184,10 +184,10 @@ def _read_fields(file: Path, beside: Mapping[str, Any]) -> dict[str, str]:
 def _wished_stages(metadata: Mapping[str, str]) -> tuple[str, ...]:
     """Return the stages that a LoRA is meant for. Without metadata it is for all, since stage 2 produces the final frames."""
     component = metadata.get("component", BOTH)
-    if component not in (BOTH, COMPONENTS[0]):
+    if component not in (BOTH, LORA_STAGES[0]):
         return (component,)
     refines = BOOLEAN_WORDS.get(metadata.get("refines", "").lower(), component == BOTH)
-    return COMPONENTS if refines and "control" not in metadata else COMPONENTS[:1]
+    return LORA_STAGES if refines and "control" not in metadata else LORA_STAGES[:1]
 
 
 def _stated_noise(metadata: Mapping[str, str], layout: Layout) -> str | None:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.architecture import Architecture
 from aiprod_components.hub.repositories import HubName, repository_of
-from aiprod_components.lora.description import COMPONENTS, LoraFile, Shapes, by_control, describe_lora, stamp_of, with_noise_range
+from aiprod_components.lora.description import LORA_STAGES, LoraFile, Shapes, by_control, describe_lora, stamp_of, with_noise_range
 from aiprod_components.lora.headers import Layout, read_layout
 from aiprod_components.lora.layers import LayerNames
 from aiprod_components.lora.trained import LoraRun, find_run, key_of_weights, published_loras, version_named
@@ -115,7 +115,7 @@ class LoraLookup:
 
     @cached_property
     def _lora_targets(self) -> dict[str, Shapes]:
-        return {name: self.changeable_shapes(name) for name in COMPONENTS if name in self.architecture.stages}
+        return {name: self.changeable_shapes(name) for name in LORA_STAGES if name in self.architecture.stages}
 
     @cached_property
     def _layer_names(self) -> LayerNames:

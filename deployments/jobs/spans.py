@@ -56,7 +56,7 @@ def attempt_trace_context(job: Job) -> TraceContext | None:
 def record_planning(job: Job, started: float) -> None:
     """Record the span for planning a claimed job and reading its uploads. In traces, this span is named `assign`."""
     if (parent := attempt_trace_context(job)) is not None:
-        record(Span(span_names.ASSIGN, parent.child(), parent, started, time.time(), {span_names.JOB_ID: job.id}))
+        record(Span(span_names.PLANNING, parent.child(), parent, started, time.time(), {span_names.JOB_ID: job.id}))
 
 
 def record_attempt(job: Job, started: float, outcome: str, *, cached: Sequence[str] = (), by: str | None = None) -> None:

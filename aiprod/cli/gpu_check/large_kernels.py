@@ -27,7 +27,7 @@ Arguments = tuple[Any, ...]
 Case = tuple[Trial, int]
 
 # The message for skipping an FP8 check on a GPU that lacks FP8 matmul with row-wise scales. An H100 has that feature.
-NO_FLOAT8_REASON = "this device does not multiply float8 by rows, as an H100 does"
+NO_FLOAT8_REASON = "this device lacks FP8 matmul with row-wise scales, which an H100 has"
 # `take_samples` cuts a tensor's tokens into this many equal parts, and the last token of each part is compared.
 # So every case's token count must be a multiple of this number. If a kernel splits the tokens into equally long
 # groups with a scale each, every group must consist of whole parts.

@@ -33,7 +33,7 @@ def check_device(options: ComputeOptions, device: torch.device) -> None:
         )
     if options.precision == FLOAT8_PRODUCTS and device.type == "cuda" and not supports_fp8_matmul(device):
         raise UnsupportedOptionError(
-            f"precision {FLOAT8_PRODUCTS} needs a GPU that multiplies FP8 by rows, such as an H100; for this one set precision: {FLOAT8}"
+            f"precision {FLOAT8_PRODUCTS} needs FP8 matmul with row-wise scales, as on an H100; for this GPU set precision: {FLOAT8}"
         )
     if options.precision in (FLOAT8, FLOAT8_PRODUCTS):
         check_float8(options.precision, device)
