@@ -29,7 +29,7 @@ REAP_SECONDS = 2.0  # take back jobs whose leases have expired
 SWEEP_SECONDS = 30.0  # delete expired data, and fail jobs that no dispatcher can run
 DELIVERY_SECONDS = 1.0  # deliver webhooks
 REVOCATION_SECONDS = 10.0  # copy revocations of API keys between the database and the artifact store
-REFUSED_SECONDS = 600.0  # the same, after the store has refused it
+REVOCATION_RETRY_SECONDS = 600.0  # the pause after the store has refused to record a revocation
 CLEARING_SECONDS = 3600.0  # delete files that no database row refers to
 PUBLISHING_SECONDS = 1.0  # publish the pending work for autoscaling; this is the minimum interval
 
@@ -109,7 +109,7 @@ class Maintenance:
         try:
             await in_store_thread(self._revocations.synchronize, seconds=None)
         except StorageFullError, StoreRefusedError:
-            self._revocations_paused_until = time.monotonic() + REFUSED_SECONDS
+            self._revocations_paused_until = time.monotonic() + REVOCATION_RETRY_SECONDS
             raise
 
     async def publish(self) -> None:
