@@ -174,7 +174,7 @@ class DerivedRequests:
             raise NotFoundError(f"the file of video {source.id} does not exist any more", field="video") from error
 
 
-def _edit_shape(source: Job) -> dict[str, object]:
+def _edit_shape(source: Job) -> Mapping[str, object]:
     """Return the size, length and rate that an edit inherits. Those that are missing follow from the file, as for an upload."""
     record = source.record
     delivered = requested_of(source)
