@@ -572,7 +572,7 @@ def _parse_value(value: Any, schema: Mapping[str, Any], *, field: str) -> Any:
     if isinstance(value, list):
         items = schema.get("items", {})
         return [inner if _is_text(items) else _parse_value(inner, items, field=field) for inner in value]
-    is_optional_text = {kind.get("type") for kind in schema.get("anyOf", ())} == {"string", "null"}
+    is_optional_text = [kind.get("type") for kind in schema.get("anyOf", ())] == ["string", "null"]
     return value if is_optional_text and field not in MEDIA_NAMES else parse_text(value, field=field)
 
 
