@@ -44,8 +44,8 @@ def calibrated_step(plan: Plan, family: Family) -> Step:
 
     Raises InvalidRequestError if the plan cannot be calibrated.
     """
-    # `step.other` is set where another model runs the step, such as an image model that makes the first frame.
-    foreign_stage = next((step.stage_id for step in plan.steps if step.other is not None), None)
+    # `step.other_family` is set where another model runs the step, such as an image model that makes the first frame.
+    foreign_stage = next((step.stage_id for step in plan.steps if step.other_family is not None), None)
     if foreign_stage:
         raise InvalidRequestError(f"{foreign_stage} is another model's stage; leave first_frame_model out", field="first_frame_model")
     step = next((step for step in plan.steps if isinstance(step.call, Denoise | Sample)), None)

@@ -78,16 +78,17 @@ class Step:
 
     name: str
     call: Call[Any]
-    other: OtherFamily | None = None  # None: the plan's own family runs the step
-    is_aside: bool = False  # it must run although the video does not need its result, like a moderation check
-    after: tuple[str, ...] = ()  # names of the `is_aside` steps that must finish first; they do not affect this step's identity
+    other_family: OtherFamily | None = None  # None: the plan's own family runs the step
+    # The step must run although the video does not need its result, like a moderation check.
+    is_side_effect: bool = False
+    after: tuple[str, ...] = ()  # names of the side-effect steps that must finish first; they do not affect this step's identity
 
     @property
     def stage_id(self) -> str:
         """The stage that runs the step, prefixed by its family if that is not the plan's: `denoiser` or
         `flux.denoiser`.
         """
-        return self.call.stage if self.other is None else f"{self.other.name}.{self.call.stage}"
+        return self.call.stage if self.other_family is None else f"{self.other_family.name}.{self.call.stage}"
 
     @cached_property
     def inputs(self) -> tuple[str, ...]:
@@ -97,7 +98,7 @@ class Step:
 
 @dataclass(frozen=True)
 class Plan:
-    """A list of steps in dependency order. The last one without `is_aside` produces the video.
+    """A list of steps in dependency order. The last one without `is_side_effect` produces the video.
 
     `shape` is that video's shape, if a plugin decides it. Otherwise the request knows it.
     A plugin's pipeline also fills `prompts` with the texts that it gives to models, and `losses` with what these leave unused.
@@ -113,16 +114,16 @@ class Plan:
 
     @property
     def output(self) -> str:
-        return next(step.name for step in reversed(self.steps) if not step.is_aside)
+        return next(step.name for step in reversed(self.steps) if not step.is_side_effect)
 
     @property
     def other_families(self) -> list[str]:
         """The families besides its own that run some of its steps."""
-        return list(dict.fromkeys(step.other.name for step in self.steps if step.other is not None))
+        return list(dict.fromkeys(step.other_family.name for step in self.steps if step.other_family is not None))
 
     def work_of(self, step: Step) -> Work:
         """Estimate the cost of a step."""
-        return step.call.work(self.grid if step.other is None else step.other.grid)
+        return step.call.work(self.grid if step.other_family is None else step.other_family.grid)
 
 
 class PlanBuilder:
@@ -162,7 +163,7 @@ def begin_with(plan: Plan, first: Plan, *, name: str, instead_of: Upload) -> Pla
     """
 
     def family_of(step: Step) -> OtherFamily | None:
-        family = step.other or OtherFamily(first.family, first.grid)
+        family = step.other_family or OtherFamily(first.family, first.grid)
         return None if family.name == plan.family else family
 
     def renamed(ref: Ref[Any]) -> Ref[Any]:
@@ -304,7 +305,7 @@ def _describe_step(step: Step, *, work: Work) -> dict[str, Any]:
     return {
         "name": step.name,
         "stage": step.call.stage,
-        **({} if step.other is None else {"family": step.other.name}),
+        **({} if step.other_family is None else {"family": step.other_family.name}),
         "call": type(step.call).__name__,
         "inputs": list(step.inputs),
         **({"after": list(step.after)} if step.after else {}),

@@ -166,4 +166,4 @@ def _image() -> InputImage:
 def _footage(video: VideoShape) -> Footage:
     frames = torch.zeros(1, video.num_frames, video.height, video.width, 3, dtype=torch.uint8)
     silence = Waveform(torch.zeros(1, 2, round(video.seconds * SAMPLE_RATE)), SAMPLE_RATE)
-    return Footage(encode_chunks([frames], frame_rate=video.frame_rate, sound=silence))
+    return Footage(encode_chunks([frames], frame_rate=video.frame_rate, audio=silence))

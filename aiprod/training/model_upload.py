@@ -21,13 +21,13 @@ from aiprod_components.hub.repositories import is_named
 from aiprod_components.lora.description import REFERENCE_FACTOR, SIDECAR_FIELDS
 from aiprod_components.lora.headers import ALPHA_FIELDS, CONFIG_KEY, read_metadata
 from aiprod_components.models.text.token_counts import BYTES
-from aiprod_components.models.tiny_decoder_file import OWN_FILE
+from aiprod_components.models.tiny_decoder_file import TINY_DECODER_FILE
 
 MODEL_CARD_FILE = "README.md"  # the model card; training writes it last, so it marks a finished model
 PLACEHOLDER = b"USER/NAME"  # stands for the repository's name in the model card
 # Glob patterns of what is uploaded besides the networks and samples: the model's description, its table for step
-# skipping, its tiny decoder (OWN_FILE), its LoRAs and its tokenizer.
-OTHER_FILE_PATTERNS = (MODEL_FILE, MAGNITUDES_FILE, OWN_FILE, *LORA_FILES, *TOKENIZER_FILES)
+# skipping, its tiny decoder, its LoRAs and its tokenizer.
+OTHER_FILE_PATTERNS = (MODEL_FILE, MAGNITUDES_FILE, TINY_DECODER_FILE, *LORA_FILES, *TOKENIZER_FILES)
 REQUIRED_NETWORKS = ("vae", "text_encoder", "denoiser")  # networks without which no video can be made
 OWN_TOKENIZER = "./tokenizer"  # how a config names a tokenizer that lies in the model's folder
 # Before a JSON file is uploaded, fields that hold local paths are removed from it. These files are exempt: their keys

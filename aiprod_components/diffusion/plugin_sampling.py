@@ -8,7 +8,7 @@ from torch import Tensor
 from aiprod_components.declarations import Sampler, load_code
 from aiprod_components.diffusion.samplers import SAMPLERS, STOCHASTIC, Memory, Point, Query, Step
 from aiprod_components.errors import PluginError
-from aiprod_components.plugins import blaming
+from aiprod_components.plugins import wrap_plugin_errors
 from aiprod_components.plugins.entry_points import find_sampler, load_plugin
 
 
@@ -26,7 +26,7 @@ def adds_noise(name: str) -> bool:
 
 
 def _checked_step(sampler: Sampler, title: str, x: Tensor, arguments: dict[str, Any]) -> Step:
-    with blaming(title):
+    with wrap_plugin_errors(title):
         step = load_code(sampler.code)(x, **arguments)
         velocity = None
         for _ in range(sampler.evaluations + 1):
@@ -49,7 +49,7 @@ def run_guider(name: str, conditional: Tensor, unconditional: Tensor, *, scale: 
     """Return a plugin's guided estimate of the clean latents."""
     plugin, _, guider = name.partition(":")
     title = _title("guider", name)
-    with blaming(title):
+    with wrap_plugin_errors(title):
         guided = load_code(load_plugin(plugin).guiders[guider])(conditional, unconditional, scale=scale, sigma=sigma)
     _check_like(guided, conditional, title)
     _check_finite(guided, title, given=(conditional, unconditional))

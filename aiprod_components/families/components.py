@@ -17,7 +17,7 @@ from aiprod_components.models.configs import read_config, shapes_in
 if TYPE_CHECKING:
     from torch import nn
 
-    from aiprod_components.models.checkpoint import Layers
+    from aiprod_components.models.checkpoint import SelectLayers
 
 
 class NetworkDescription(NamedTuple):
@@ -48,7 +48,7 @@ class Component:
             return NetworkDescription({} if self.config is None else asdict(self.config), {})
         return NetworkDescription(asdict(self._config_in(name, folder)), shapes_in(folder / f"{name}.safetensors"))
 
-    def load(self, name: str, folder: Path | None, *, bfloat16_layers: "Layers | None" = None) -> "nn.Module":
+    def load(self, name: str, folder: Path | None, *, bfloat16_layers: "SelectLayers | None" = None) -> "nn.Module":
         """Load the network for inference. `bfloat16_layers` selects the layers that are cast to BF16 while they are read.
 
         Raises CheckpointError naming the file and the fix.

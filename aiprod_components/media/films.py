@@ -68,17 +68,21 @@ class VideoFileInfo:
     is_animated: bool = False  # set for an animated image, of which only the first frame is read
 
 
-def scan_video_file(path: Path, *, side: int, on_frame: FrameCallback = lambda at, image: None) -> VideoFileInfo:
-    """Decode every frame, and call `on_frame` with its time in seconds and a small image of it, whose longer side is `side`.
+def scan_video_file(path: Path, *, thumbnail_side: int, on_frame: FrameCallback = lambda at, image: None) -> VideoFileInfo:
+    """Decode every frame, and call `on_frame` with its time in seconds and a small image of it, whose longer side is `thumbnail_side`.
 
     Raises InvalidMediaError, whose `field` is the file's name, when the file is damaged, truncated or not a video.
     """
-    with reading(path, _scan_task_kind(path), side=side) as (task, answers):
-        return _receive_info(task, answers, side=side, on_frame=on_frame)
+    with reading(path, _scan_task_kind(path), side=thumbnail_side) as (task, answers):
+        return _receive_info(task, answers, thumbnail_side=thumbnail_side, on_frame=on_frame)
 
 
 def scan_video_files[T](
-    paths: Sequence[Path], *, side: int, inspect: Callable[[Path, Callable[[FrameCallback], VideoFileInfo]], T], watch: Callable[[], None]
+    paths: Sequence[Path],
+    *,
+    thumbnail_side: int,
+    inspect: Callable[[Path, Callable[[FrameCallback], VideoFileInfo]], T],
+    watch: Callable[[], None],
 ) -> list[T | InvalidMediaError]:
     """Decode many files as `scan_video_file` does, in few processes. Return for each file the result of `inspect`, or the error.
 
@@ -87,20 +91,25 @@ def scan_video_files[T](
     """
 
     def receive(path: Path, task: Task, answers: Answers) -> T:
-        return inspect(path, lambda on_frame: _receive_info(task, answers, side=side, on_frame=on_frame))
+        return inspect(path, lambda on_frame: _receive_info(task, answers, thumbnail_side=thumbnail_side, on_frame=on_frame))
 
-    return _read_many([_FileTask(path, _scan_task_kind(path), {"side": side}, partial(receive, path)) for path in paths], watch=watch)
+    return _read_many(
+        [_FileTask(path, _scan_task_kind(path), {"side": thumbnail_side}, partial(receive, path)) for path in paths], watch=watch
+    )
 
 
 def _scan_task_kind(path: Path) -> str:
     return "scan_image" if _holds_image(path) else "scan_film"
 
 
-def _receive_info(task: Task, answers: Answers, *, side: int, on_frame: FrameCallback) -> VideoFileInfo:
+def _receive_info(task: Task, answers: Answers, *, thumbnail_side: int, on_frame: FrameCallback) -> VideoFileInfo:
     header = answers.header(task)
     match header:
         case {"small": [int(thumbnail_width), int(thumbnail_height)], "width": int(width), "height": int(height)} if (
-            0 < thumbnail_width <= side and 0 < thumbnail_height <= side and 0 < width <= MAX_SIDE and 0 < height <= MAX_SIDE
+            0 < thumbnail_width <= thumbnail_side
+            and 0 < thumbnail_height <= thumbnail_side
+            and 0 < width <= MAX_SIDE
+            and 0 < height <= MAX_SIDE
         ):
             pass
         case _:

@@ -18,12 +18,12 @@ HUES = (0, 4, 2)
 
 
 def draw_flow(
-    flow: Float[Tensor, "B T 2 H W"], *, frame_rate: float, hidden: Bool[Tensor, "B T H W"] | None = None, height: int | None = None
+    flow: Float[Tensor, "B T 2 H W"], *, frame_rate: float, occluded: Bool[Tensor, "B T H W"] | None = None, height: int | None = None
 ) -> UInt8[Tensor, "B T H W 3"]:
     """Draw the flow from each frame to the next: the hue is the direction, the brightness the square root of the speed.
 
     Right is red, down yellow-green, left cyan, up violet, and no motion is black. The same speed has the same
-    brightness in every clip. The pixels that `hidden` marks as occluded are white.
+    brightness in every clip. The pixels that `occluded` marks are white.
 
     The flow's vectors are in pixels of the video. If `flow` has a lower resolution than the video, pass the video's
     `height`.
@@ -36,8 +36,8 @@ def draw_flow(
     # In between, the channel falls linearly.
     colours = [((direction + hue) % 6 - 3).abs().sub(1).clamp(0, 1) * brightness for hue in HUES]
     images = torch.stack(colours, dim=-1)
-    if hidden is not None:
-        images[hidden] = 1.0
+    if occluded is not None:
+        images[occluded] = 1.0
     return images.mul(255).round().to(torch.uint8)
 
 

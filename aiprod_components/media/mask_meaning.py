@@ -20,7 +20,7 @@ FEW_LEVELS = 8  # a drawing has at most this many distinct levels, unlike a phot
 NOISE_LEVELS = 10  # compression moves the level of a flat colour by up to this much
 PLAIN_MASK_HINT = "to be sure, send white on black, without transparency"  # the advice at the end of a warning
 
-Counts = Int[np.ndarray, "256 256"]  # the number of pixels, by alpha and level
+AlphaLevelCounts = Int[np.ndarray, "256 256"]  # the number of pixels, by alpha and level
 Histogram = Int[np.ndarray, "256"]  # the number of pixels, by only alpha or only level
 Weights = UInt8[np.ndarray, "256 256"]  # a lookup table: a pixel's weight is weights[alpha, level]
 
@@ -38,7 +38,7 @@ class MaskInterpretation:
     is_empty: bool = False
 
 
-def interpret_mask(counts: Counts) -> MaskInterpretation:
+def interpret_mask(counts: AlphaLevelCounts) -> MaskInterpretation:
     """Choose a mask's interpretation from its histogram."""
     min_alpha, max_alpha = _value_range(counts.sum(axis=1))
     alpha_varies = max_alpha - min_alpha >= DARK  # by more than compression noise
@@ -74,7 +74,7 @@ def _by_levels(levels: Histogram) -> MaskInterpretation:
     return MaskInterpretation(_weight_table(weights), warning if greys > edges else None)
 
 
-def _by_transparency(counts: Counts, *, lowest: int, highest: int) -> MaskInterpretation:
+def _by_transparency(counts: AlphaLevelCounts, *, lowest: int, highest: int) -> MaskInterpretation:
     """Interpret a mask with transparency: decide whether its opaque part or its transparent part is the selection."""
     opacity = np.clip((LEVELS[:, None] - lowest) / (highest - lowest), 0, 1)
     strokes = _weight_table(255 * opacity)

@@ -13,7 +13,7 @@ import numpy as np
 from jaxtyping import UInt8, UInt16
 
 from aiprod_components.media import footage, images
-from aiprod_components.media.mask_meaning import Counts, MaskInterpretation, interpret_mask
+from aiprod_components.media.mask_meaning import AlphaLevelCounts, MaskInterpretation, interpret_mask
 from aiprod_components.media.sandbox.client import CHECK_LIMITS, Answers, Limits, Task, read_in_sandbox
 from aiprod_components.values import Footage, InputImage, Loss, VideoShape, exact_rate
 
@@ -90,7 +90,7 @@ def _as_layers(pixels: UInt8[np.ndarray, "H W 2"]) -> PackedFrame:
     return pixels.view("<u2")[..., 0]
 
 
-def _count(shown: Iterable[RepeatedFrame]) -> Counts:
+def _count(shown: Iterable[RepeatedFrame]) -> AlphaLevelCounts:
     counts = np.zeros(256 * 256, np.int64)
     for layers, times in shown:
         counts += times * np.bincount(layers.reshape(-1), minlength=len(counts))

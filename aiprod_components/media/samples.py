@@ -15,10 +15,10 @@ from aiprod_components.values import Footage, InputImage
 
 MAX_SAMPLE_SIDE = 512  # max width and height of a sampled frame
 
-Sampled = Iterator[tuple[float, Image.Image]]  # images, each with its time in seconds
+TimedImages = Iterator[tuple[float, Image.Image]]  # images, each with its time in seconds
 
 
-def sample_upload(upload: InputImage | Footage, *, per_second: float, seconds: float) -> Sampled:
+def sample_upload(upload: InputImage | Footage, *, per_second: float, seconds: float) -> TimedImages:
     """Sample an uploaded image, or the first `seconds` of an uploaded video (`Footage`). Raises InvalidMediaError.
 
     Uploads are decoded in the sandbox, a child process without rights.
@@ -39,7 +39,7 @@ def sample_upload(upload: InputImage | Footage, *, per_second: float, seconds: f
         yield number / rate, Image.fromarray(frame)
 
 
-def sample_generated(data: bytes, media_type: str, *, per_second: float) -> Sampled:
+def sample_generated(data: bytes, media_type: str, *, per_second: float) -> TimedImages:
     """Sample a generated video, image or animated preview. Never use this for uploads: it decodes outside the sandbox."""
     if media_type != "video/mp4":
         yield from ((at, _shrink(image)) for at, image in _subsample(_images(data), per_second))
@@ -48,7 +48,7 @@ def sample_generated(data: bytes, media_type: str, *, per_second: float) -> Samp
         yield at, _shrink(Image.fromarray(as_rgb(frame).to_ndarray()))
 
 
-def sample_npy(data: bytes, *, frame_rate: float, per_second: float) -> Sampled:
+def sample_npy(data: bytes, *, frame_rate: float, per_second: float) -> TimedImages:
     """Sample a generated file of raw frames."""
     timed = ((number / frame_rate, frame) for number, frame in enumerate(read_npy(data)))
     for at, frame in _subsample(timed, per_second):
@@ -74,7 +74,7 @@ def _decode_for_sampling(data: bytes, per_second: float) -> Iterator[tuple[float
                 yield frame.time or 0.0, frame
 
 
-def _images(data: bytes) -> Sampled:
+def _images(data: bytes) -> TimedImages:
     at = 0.0
     for frame in ImageSequence.Iterator(Image.open(io.BytesIO(data))):
         yield at, frame.convert("RGB")

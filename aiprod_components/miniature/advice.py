@@ -49,7 +49,7 @@ def warn_of_prompts(prompts: Sequence[str], *, loras: Iterable[str] = ()) -> str
     problems = []
     # Remove the bad backgrounds from each prompt. Otherwise the "red" of "red background" would count as a second colour.
     without_backgrounds = (reduce(lambda text, ground: text.replace(ground, ""), bad_backgrounds[prompt], prompt) for prompt in prompts)
-    if any((parsed.get(text) or read_prompt(text)).has_several for text in without_backgrounds):
+    if any((parsed.get(text) or read_prompt(text)).has_several_objects for text in without_backgrounds):
         problems.append("cannot draw two things, nor a second colour")
     if bad_object := next((bad_object for prompt in prompts for bad_object in impossible_objects(prompt)), None):
         problems.append(f"has no {bad_object}: a thing is {one_of(COLOURS)}")

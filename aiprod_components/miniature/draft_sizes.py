@@ -23,8 +23,8 @@ def warn_of_draft(plan: Plan, *, video: VideoShape, sides: Sequence[int], has_me
     `video` is the shape of the final video. `sides` are the heights and widths of final videos that the pipeline can
     make, in ascending order. `has_media` says that the request has an input image or video.
     """
-    # The draft's shape is that of the first Denoise call. A step with `other` set runs on another model, and does not count.
-    draft = next((step.call.video for step in plan.steps if isinstance(step.call, Denoise) and step.other is None), None)
+    # The draft's shape is that of the first Denoise call that this model runs itself.
+    draft = next((step.call.video for step in plan.steps if isinstance(step.call, Denoise) and step.other_family is None), None)
     if draft is None:
         return None
 

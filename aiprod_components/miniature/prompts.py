@@ -36,7 +36,7 @@ class ParsedPrompt:
         return [value for name, value in self.named if name == slot]
 
     @property
-    def has_several(self) -> bool:
+    def has_several_objects(self) -> bool:
         """Whether the prompt asks for more than one shape or colour.
 
         The same shape named twice counts only with a relation, such as "above".

@@ -39,14 +39,14 @@ WITH_LEVEL_PER_TOKEN: Mapping[tuple[str, bool], Activations] = {
 }
 
 
-def activation_bytes(config: BackboneConfig, precision: str, *, is_trained: bool, checkpointing: bool, levels: float) -> float:
+def activation_bytes(config: BackboneConfig, precision: str, *, is_trained: bool, checkpointing: bool, levels_per_token: float) -> float:
     """Return the peak bytes of a whole pass, per token and channel.
 
-    `levels` is the number of distinct noise levels divided by the number of tokens. Near 0, the figures of
+    `levels_per_token` is the number of distinct noise levels divided by the number of tokens. Near 0, the figures of
     WITH_ONE_NOISE_LEVEL apply, and at 1 those of WITH_LEVEL_PER_TOKEN. In between, the figures are interpolated.
     """
     pairs = zip(WITH_ONE_NOISE_LEVEL[precision, is_trained], WITH_LEVEL_PER_TOKEN[precision, is_trained], strict=True)
-    saved = Activations(*(one_level + levels * (per_token - one_level) for one_level, per_token in pairs))
+    saved = Activations(*(one_level + levels_per_token * (per_token - one_level) for one_level, per_token in pairs))
     if checkpointing:
         blocks = config.attention_blocks + config.convolution_blocks
         # The backward pass recomputes one block at a time. An attention block needs the most, so it sets the peak.

@@ -20,7 +20,7 @@ from aiprod_components.models.configs import read_config
 from aiprod_components.models.tensor_file import TensorFile
 from aiprod_components.models.torch_file import read_torch_file
 
-Layers = Callable[[Any], Iterable[nn.Module]]  # a function that returns some of a network's layers
+SelectLayers = Callable[[Any], Iterable[nn.Module]]  # a function that returns some of a network's layers
 
 
 def save_model(model: nn.Module, path: Path, *, dtype: torch.dtype = torch.float32) -> None:
@@ -65,7 +65,7 @@ class _SkipRandomInit(TorchFunctionMode):
         return func(*args, **given)
 
 
-def load_model[M: nn.Module](model_class: type[M], config_class: type, path: Path, *, bfloat16_layers: Layers | None = None) -> M:
+def load_model[M: nn.Module](model_class: type[M], config_class: type, path: Path, *, bfloat16_layers: SelectLayers | None = None) -> M:
     """Load a network that `save_model` wrote, for inference: in float32, except for the layers that `bfloat16_layers` selects.
 
     Raises CheckpointError, naming file and way out, when a file is missing or truncated, or describes another model.

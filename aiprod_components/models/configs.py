@@ -52,7 +52,7 @@ class AudioStreamConfig:
     to signal, sigma / (1 - sigma), is `lag` times the video's ratio.
     """
 
-    network: ClassVar[str] = "SoundStream"
+    network: ClassVar[str] = "SoundStream"  # the class in `aiprod_v2/audio_stream.py`
     sound: BackboneConfig  # the audio's backbone, which has no convolution blocks
     video_width: int  # the width of the video's backbone
     bridge_width: int  # the inner width of the bridges

@@ -1,7 +1,7 @@
 """Define the reward model of the demo model `miniature`, whose videos show simple shapes on a plain background.
 
-Each frame shows one object. The network predicts where the object is (`cover`), and how badly it is drawn
-(`faults`). A clip's score is computed from statistics of these two predictions over all its frames.
+Each frame shows one object. The network predicts where the object is, and how badly it is drawn
+(its defects). A clip's score is computed from statistics of these two predictions over all its frames.
 """
 
 from itertools import pairwise
@@ -18,18 +18,18 @@ from aiprod_components.values import VideoShape
 
 CELL = 4  # the map of where the object is has one value for each cell of CELL x CELL pixels
 MIN_CONTRAST = 0.2  # frames are normalized by at least this contrast, so that the noise of an empty frame is not amplified
-WORST_PART_DIVISOR = 6  # `summarize` also averages the faults over the worst 1/6 of the frames
+WORST_PART_DIVISOR = 6  # `summarize` also averages the defects over the worst 1/6 of the frames
 STATISTICS = 8  # number of statistics that `summarize` returns
 
 
-class FrameReading(NamedTuple):
+class FramePrediction(NamedTuple):
     """The network's outputs for N frames."""
 
-    features: Float[Tensor, "N D"]  # the pooled features from which the faults are predicted
-    cover: Float[Tensor, "N h w"]  # a coarse map of where the object is
+    features: Float[Tensor, "N D"]  # the pooled features from which the defects are predicted
+    object_map: Float[Tensor, "N h w"]  # a coarse map of where the object is
     # The defects, on a log scale. Column 0 is the outline's error, and column 1 measures stray colours.
     # Each further column is the distance from one of the shapes that the model knows.
-    faults: Float[Tensor, "N F"]
+    defects: Float[Tensor, "N F"]
 
 
 class RewardHead(nn.Module):
@@ -42,9 +42,9 @@ class RewardHead(nn.Module):
         # The input has the 4 channels that `prepare` returns. Each level halves the height and the width.
         # `_level` takes the number of input channels, and then the output channels of each convolution.
         self.levels = nn.ModuleList([_level(4, fine), _level(fine, middle, middle), _level(middle, coarse, coarse, coarse)])
-        self.cover = nn.Conv2d(middle, 1, 1)
+        self.cover = nn.Conv2d(middle, 1, 1)  # predicts the `object_map`
         self.attention = nn.Conv2d(coarse, 1, 1)
-        # The input is the last level pooled in two ways, by attention and by maximum. `FrameReading` lists the outputs.
+        # Predicts the `defects` from the last level, which is pooled in two ways: by attention and by maximum.
         self.faults = nn.Sequential(nn.Linear(2 * coarse, 2 * coarse), nn.SiLU(), nn.Linear(2 * coarse, 2 + config.shapes))
         self.verdict = nn.Linear(STATISTICS, 1)  # the logit of the clip's score
 
@@ -62,7 +62,7 @@ class RewardHead(nn.Module):
         norm = difference.square().sum(dim=1, keepdim=True).sqrt()
         return torch.cat([difference, norm], dim=1) / norm.amax(dim=(2, 3), keepdim=True).clamp(min=MIN_CONTRAST)
 
-    def forward(self, x: Float[Tensor, "N 4 H W"]) -> FrameReading:
+    def forward(self, x: Float[Tensor, "N 4 H W"]) -> FramePrediction:
         maps = list[Tensor]()
         for level in self.levels:
             maps.append(x := level(x.contiguous(memory_format=torch.channels_last)))
@@ -70,9 +70,9 @@ class RewardHead(nn.Module):
         # over to whole frames.
         attended = einsum(x.flatten(2), self.attention(x).flatten(1).softmax(dim=1), "n c p, n p -> n c")
         features = torch.cat([attended, x.amax(dim=(2, 3))], dim=1)
-        return FrameReading(features, self.cover(maps[1])[:, 0], self.faults(features))
+        return FramePrediction(features, self.cover(maps[1])[:, 0], self.faults(features))
 
-    def read(self, frames: UInt8[Tensor, "T H W 3"]) -> FrameReading:
+    def read(self, frames: UInt8[Tensor, "T H W 3"]) -> FramePrediction:
         return self(self.prepare(frames))
 
     def frames_of(self, video: VideoShape) -> list[int]:
@@ -95,13 +95,13 @@ def _level(channels: int, *widths: int) -> nn.Sequential:
     return nn.Sequential(*(part for layer in layers for part in (layer, nn.SiLU())))
 
 
-def summarize(clip: FrameReading) -> Float[Tensor, " S"]:
+def summarize(clip: FramePrediction) -> Float[Tensor, " S"]:
     """Return a clip's statistics: its mean and worst defects, how its shape wavers, and how unevenly its object grows and moves."""
-    outline = clip.faults[:, 0]
-    stray = clip.faults[:, 1]
-    distances = clip.faults[:, 2:]
+    outline = clip.defects[:, 0]
+    stray = clip.defects[:, 1]
+    distances = clip.defects[:, 2:]
     own = distances.index_select(1, distances.mean(dim=0).argmin()[None])[:, 0]  # from the shape that fits the whole clip best
-    cover = F.threshold(clip.cover, 0.05, 0.0)
+    cover = F.threshold(clip.object_map, 0.05, 0.0)
     mass = cover.sum(dim=(1, 2)) + 0.25
     profiles = (cover.sum(dim=1), cover.sum(dim=2))
     centre = torch.stack([each @ torch.linspace(-0.5, 0.5, each.shape[1], device=each.device) / mass for each in profiles], dim=1)

@@ -25,8 +25,8 @@ from aiprod_components.models.checkpoint import read_state_dict
 from aiprod_components.models.tensor_file import TensorFile
 from aiprod_components.models.tiny_decoder_file import BLOCKS, LEVELS, SAFETENSORS, Form, TinyDecoderConfig, TinyLatents, layer_names
 
-Planes = Float[Tensor, "_frames _channels _height _width"]  # the feature maps of a batch of frames
-Past = dict[nn.Module, Tensor]  # the last input frame of each block, carried over to the next latent frame
+FeatureMaps = Float[Tensor, "_frames _channels _height _width"]  # the feature maps of a batch of frames
+PreviousFrames = dict[nn.Module, Tensor]  # the last input frame of each block, carried over to the next latent frame
 
 LATENT_LIMIT = 3.0  # the forms `base` and `wide` soft-clamp latents to plus or minus this, with tanh
 GROUP_WIDTH = 64  # channels per group in the grouped convolutions of the form `wide`
@@ -66,7 +66,7 @@ class _Level(nn.Module):
         grow_width = next_width if self._is_super else width
         self.grow = _convolution(grow_width, time_factor * grow_width, 1, bias=False)
 
-    def forward(self, x: Planes, past: Past, *, clips: int) -> Planes:
+    def forward(self, x: FeatureMaps, past: PreviousFrames, *, clips: int) -> FeatureMaps:
         """Run the level up to and including the upsampling in time. `clips` is the number of clips in the batch.
 
         `finish` does the rest. It treats each frame alone, so it can be given any subset of the resulting frames.
@@ -81,7 +81,7 @@ class _Level(nn.Module):
         # TAEHV interpolates before `grow`. Since `grow` is a 1 x 1 convolution, our order gives the same with a quarter of the work.
         return rearrange(self.grow(x), "(t b) (f c) h w -> (t f b) h w c", b=clips, f=self._time_factor).movedim(-1, 1)
 
-    def finish(self, x: Planes) -> Planes:
+    def finish(self, x: FeatureMaps) -> FeatureMaps:
         return x if self._is_super else self.widen(F.interpolate(x, scale_factor=2.0))
 
 
@@ -104,19 +104,19 @@ class TinyDecoder(nn.Module):
         frames = self.draw(self._features(latents, {}))
         return rearrange(frames, "(t b) c h w -> b c t h w", b=len(latents))[:, :, self.config.grid.time - 1 :]
 
-    def features(self, latents: Float[Tensor, "1 C t h w"]) -> Iterator[Planes]:
+    def features(self, latents: Float[Tensor, "1 C t h w"]) -> Iterator[FeatureMaps]:
         """Yield for each latent frame what `draw` turns into its frames."""
-        past: Past = {}
+        past: PreviousFrames = {}
         clip_latents = self.config.clip_latents or latents.shape[2]
         for number, latent in enumerate(latents.to(self.enter.weight).split(1, dim=2)):
             features = self._features(latent, past)
             yield features if number % clip_latents else features[-1:]
 
-    def draw(self, features: Planes) -> Float[Tensor, "N 3 Y X"]:
+    def draw(self, features: FeatureMaps) -> Float[Tensor, "N 3 Y X"]:
         x = self._levels[-1].finish(features)
         return F.pixel_shuffle(self.leave(x if self._is_super else x.relu_()), self.config.patch)
 
-    def _features(self, latents: Float[Tensor, "B C t h w"], past: Past) -> Planes:
+    def _features(self, latents: Float[Tensor, "B C t h w"], past: PreviousFrames) -> FeatureMaps:
         x = rearrange(latents, "b c t h w -> (t b) h w c").contiguous().movedim(-1, 1)
         x = self.enter(x) if self._is_super else self.enter(torch.tanh(x / LATENT_LIMIT) * LATENT_LIMIT).relu_()
         *early, last = self._levels

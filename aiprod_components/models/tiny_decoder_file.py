@@ -19,12 +19,12 @@ Form = Literal["base", "wide", "super"]  # the three variants of TAEHV's network
 SAFETENSORS = ".safetensors"
 PICKLE = ".pth"
 ENDINGS = (SAFETENSORS, PICKLE)
-OWN_FILE = f"tiny_decoder{SAFETENSORS}"  # the file's name in the folder of a model that was trained with AIPROD
+TINY_DECODER_FILE = f"tiny_decoder{SAFETENSORS}"  # the file's name in the folder of a model that was trained with AIPROD
 LEVELS = 3  # the decoder's upsampling levels, each of which doubles height and width
 BLOCKS = 3  # residual blocks per level
 # Maps TAEHV's name for a latent space to the names of the files published for that space, without their endings.
 # Files for different spaces often have the same tensor shapes, so only the file's name tells which space it decodes.
-PUBLISHED: Mapping[str, tuple[str, ...]] = {
+FILES_BY_LATENT_SPACE: Mapping[str, tuple[str, ...]] = {
     "taew2_1": ("taew2_1",),
     "taew2_2": ("taew2_2", "taew2_2_super"),
     "taeltx_2": ("taeltx_2",),
@@ -33,7 +33,7 @@ PUBLISHED: Mapping[str, tuple[str, ...]] = {
 }
 # Published files that are refused. Those named "tae..." are for other models. Those named "light..." come from the
 # project LightX2V, and some of them expect latents that are not normalized.
-UNSUPPORTED = ("taehv", "taehv1_5", "taehv1_5_super", "taecvx", "taeos1_3", "lighttaew2_1", "lighttaew2_2", "lighttaehy1_5")
+UNSUPPORTED_FILES = ("taehv", "taehv1_5", "taehv1_5_super", "taecvx", "taeos1_3", "lighttaew2_1", "lighttaew2_2", "lighttaehy1_5")
 # What converters and browsers add to a file's name, such as "_fp16" or " (1)".
 COPY_SUFFIX = re.compile(r"([ ._-]+(b?fp?\d+|float\d+|comfy(ui)?|copy|v\d+|\(\d+\)))+$")
 
@@ -41,24 +41,23 @@ COPY_SUFFIX = re.compile(r"([ ._-]+(b?fp?\d+|float\d+|comfy(ui)?|copy|v\d+|\(\d+
 class _LayerIndices(NamedTuple):
     """Says which number each layer of our `TinyDecoder` has in a TAEHV file, such as the 1 in the key `decoder.1.weight`.
 
-    `enter` and `leave` are the first and last convolution. `first_block` is the first residual block of the first
-    level, and each further level starts `per_level` numbers later.
-    `widen` (spatial upsampling) and `grow` (temporal upsampling) are offsets from a level's first block.
+    `first_block` is the first residual block of the first level, and each further level starts `layers_per_level`
+    numbers later. The two offsets count from a level's first block.
     """
 
-    enter: int
+    first_conv: int
     first_block: int
-    per_level: int
-    widen: int
-    grow: int
-    leave: int = 22
+    layers_per_level: int
+    spatial_upsampling_offset: int
+    temporal_upsampling_offset: int
+    last_conv: int = 22
 
 
-_BASE = _LayerIndices(enter=1, first_block=3, per_level=6, widen=5, grow=4)
+_BASE = _LayerIndices(first_conv=1, first_block=3, layers_per_level=6, spatial_upsampling_offset=5, temporal_upsampling_offset=4)
 LAYER_INDICES: Mapping[Form, _LayerIndices] = {
     "base": _BASE,
     "wide": _BASE,
-    "super": _LayerIndices(enter=0, first_block=1, per_level=7, widen=3, grow=6),
+    "super": _LayerIndices(first_conv=0, first_block=1, layers_per_level=7, spatial_upsampling_offset=3, temporal_upsampling_offset=6),
 }
 
 
@@ -88,7 +87,7 @@ class TinyDecoderConfig:
 
 @dataclass(frozen=True)
 class TinyLatents:
-    """The latents that a model's tiny decoder reads. `name` is their key in `PUBLISHED`; None: nothing is published for them."""
+    """The latents that a model's tiny decoder reads. `name` is their key in `FILES_BY_LATENT_SPACE`, or None if no file is published."""
 
     grid: LatentGrid
     name: str | None = None
@@ -102,8 +101,8 @@ class TinyLatents:
 
     def check_name(self, file: Path) -> None:
         """Raise CheckpointError for a published file that is for other latents."""
-        others = (stem for name, stems in PUBLISHED.items() if name != self.name for stem in stems)
-        if COPY_SUFFIX.sub("", file.stem.lower()) in (*others, *UNSUPPORTED):
+        others = (stem for name, stems in FILES_BY_LATENT_SPACE.items() if name != self.name for stem in stems)
+        if COPY_SUFFIX.sub("", file.stem.lower()) in (*others, *UNSUPPORTED_FILES):
             raise CheckpointError(f"tiny_decoder {file} is, by its name, for other latents than this model's; {self.way_out}")
 
     def config_in(self, shapes: Mapping[str, tuple[int, ...]], file: Path) -> TinyDecoderConfig:
@@ -130,10 +129,10 @@ class TinyLatents:
 def layer_names(form: Form) -> dict[str, str]:
     """Return for each layer of `TinyDecoder` its name in a file."""
     places = LAYER_INDICES[form]
-    names = {"enter": f"decoder.{places.enter}", "leave": f"decoder.{places.leave}"}
+    names = {"enter": f"decoder.{places.first_conv}", "leave": f"decoder.{places.last_conv}"}
     for level in range(LEVELS):
-        first = places.first_block + level * places.per_level
+        first = places.first_block + level * places.layers_per_level
         names |= {f"levels.{level}.blocks.{block}": f"decoder.{first + block}.conv" for block in range(BLOCKS)}
-        names[f"levels.{level}.widen"] = f"decoder.{first + places.widen}"
-        names[f"levels.{level}.grow"] = f"decoder.{first + places.grow}.conv"
+        names[f"levels.{level}.widen"] = f"decoder.{first + places.spatial_upsampling_offset}"
+        names[f"levels.{level}.grow"] = f"decoder.{first + places.temporal_upsampling_offset}.conv"
     return names

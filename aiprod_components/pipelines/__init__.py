@@ -85,7 +85,7 @@ def defaults_of(family: Family, pipeline: str | None = None, given: Mapping[str,
     request = request_classes(family)[pipeline]
     known = fields_of(pipeline, family)
     guidance = family.sampling.guidance
-    video = family.refined if request.refines and family.refined is not None else family.video
+    video = family.refined if request.has_stage_2 and family.refined is not None else family.video
     defaults = {
         "num_frames": video.num_frames,
         "height": video.height,

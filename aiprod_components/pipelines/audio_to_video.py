@@ -20,7 +20,7 @@ from aiprod_components.pipelines.features.chunks import AudioSource, Chunk, Chun
 from aiprod_components.pipelines.request.field_types import GivenAudio
 from aiprod_components.pipelines.request.guided_request import GuidedVideo
 from aiprod_components.pipelines.request.mixins import Upscaled
-from aiprod_components.pipelines.request.source_clip import SMALL_CUT, covering_length
+from aiprod_components.pipelines.request.source_clip import AUDIO_PADDING_SECONDS, covering_length
 from aiprod_components.pipelines.request.video_request import frame_rate_of
 from aiprod_components.plan import PlanBuilder, Ref
 from aiprod_components.values import Footage, InputAudio, LatentGrid
@@ -117,4 +117,4 @@ class AudioToVideo(Upscaled, GuidedVideo, frozen=True):
 
 def _frames_to_cover(seconds: float, rate: float, grid: LatentGrid) -> int:
     """Return the smallest frame count on the latent grid that covers the audio."""
-    return covering_length(math.ceil((seconds - SMALL_CUT) * rate), grid)
+    return covering_length(math.ceil((seconds - AUDIO_PADDING_SECONDS) * rate), grid)

@@ -20,8 +20,8 @@ from aiprod_components.values import Footage, InputImage, Upload, VideoShape, fo
 
 # The type of `parse_request`. It is passed in, since the package that defines it imports this module.
 ParseRequest = Callable[..., VideoRequest]
-# The fields that a pipeline cannot give to `generate`, with the way out.
-NOT_FOR_CLIPS = {
+# The request fields that `Graph.generate` refuses, each with the hint for its error.
+REFUSED_GENERATE_FIELDS = {
     "draft": "ask for fewer steps or a smaller size instead",
     "output_format": "leave it out; the request chooses the result's format",
     "first_frame_model": "generate that frame as a clip, and give it as input_reference",
@@ -73,8 +73,8 @@ class Graph:
         family = self._families[name]
         fields, sources = _request_fields(settings)
         fields = {"prompt": prompt, "seed": self.seed, **fields, **({"pipeline": pipeline} if pipeline else {})}
-        if refused := next((name for name in NOT_FOR_CLIPS if name in settings), None):
-            raise PluginError(f"pipeline {self._request.pipeline} gives {refused} to `generate`", hint=NOT_FOR_CLIPS[refused])
+        if refused := next((name for name in REFUSED_GENERATE_FIELDS if name in settings), None):
+            raise PluginError(f"pipeline {self._request.pipeline} gives {refused} to `generate`", hint=REFUSED_GENERATE_FIELDS[refused])
         if of_plugin := next((name for name in family.plugins.field_names if name in settings), None):
             problem = f"pipeline {self._request.pipeline} gives the plugin's field {of_plugin} to `generate`, which runs no stage"
             raise PluginError(problem, hint="give it to `run`")
@@ -115,8 +115,8 @@ class Graph:
         """Return another family's plan as a plan of the request's family, which names the other family in its steps."""
 
         def moved(step: Step) -> Step:
-            family = step.other or OtherFamily(plan.family, plan.grid)
-            return replace(step, other=None if family.name == self.model else family)
+            family = step.other_family or OtherFamily(plan.family, plan.grid)
+            return replace(step, other_family=None if family.name == self.model else family)
 
         return Plan(self.model, self._request.pipeline, self._family.grid, tuple(map(moved, plan.steps)))
 
@@ -133,7 +133,7 @@ def check_watermark(plan: Plan, families: Mapping[str, Family]) -> None:
     """
 
     def family_of(step: Step) -> str:
-        return plan.family if step.other is None else step.other.name
+        return plan.family if step.other_family is None else step.other_family.name
 
     steps = steps_since_sampling(plan)
     encoding = find_encoding(plan)
@@ -174,7 +174,7 @@ def _request_fields(settings: Mapping[str, Any]) -> tuple[dict[str, Any], dict[U
 class Composed(Sized, frozen=True):
     """The request of a plugin's pipeline. `with_plugins.py` makes a subclass for each, and plans it."""
 
-    refines: ClassVar[bool] = False
+    has_stage_2: ClassVar[bool] = False
 
     output_format: Literal["mp4", "png", "webp", "jpeg"] | None = Field(
         default=None, description="By default mp4, or png if the pipeline makes a single frame."

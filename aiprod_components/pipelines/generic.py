@@ -40,15 +40,15 @@ RESERVED_API_NAMES = (
     *("model", "size", "seconds", "duration", "resolution", "aspect_ratio", "quality", "style", "strict"),
     *("user", "metadata", "priority", "stream", "plugins", "scheduler", "sampler", "guider"),
 )
-PREFIX = "pipeline_"
-SCHEDULES = ("timesteps", "sigmas")  # the parameters that replace `num_inference_steps`
+RENAMED_FIELD_PREFIX = "pipeline_"
+SCHEDULE_PARAMETERS = ("timesteps", "sigmas")  # the parameters that replace `num_inference_steps`
 TYPES = {"bool": bool, "int": int, "float": float, "str": str}
 
 
 class Generic(AsMp4, WithLoras, FromImage, Prompted, frozen=True):
     """A video as the model's own diffusers pipeline makes it."""
 
-    refines: ClassVar[bool] = False
+    has_stage_2: ClassVar[bool] = False
     _signature: ClassVar[Signature]
 
     pipeline: Literal["native"] = "native"
@@ -144,7 +144,7 @@ class Generic(AsMp4, WithLoras, FromImage, Prompted, frozen=True):
         fields: dict[str, str] = {}
         if (guidance := self._guidance) is not None and guidance[1] <= 1:
             fields |= {name: f"{guidance[0]} is {guidance[1]:g}" for name, text in self._texts() if "negative" in name and text}
-        if "num_inference_steps" in settings and (schedule := next((name for name in SCHEDULES if name in settings), None)):
+        if "num_inference_steps" in settings and (schedule := next((name for name in SCHEDULE_PARAMETERS if name in settings), None)):
             fields["num_inference_steps"] = f"{schedule} are the steps"
         return fields
 
@@ -174,7 +174,7 @@ class Generic(AsMp4, WithLoras, FromImage, Prompted, frozen=True):
         return arguments
 
     def _estimate_passes(self) -> int:
-        schedule = next((self._settings[name] for name in SCHEDULES if name in self._settings), ())
+        schedule = next((self._settings[name] for name in SCHEDULE_PARAMETERS if name in self._settings), ())
         steps = self._value_of("num_inference_steps") or TYPICAL_SAMPLER_STEPS
         count = len(schedule) or (sum(steps) if isinstance(steps, tuple) else steps)
         return count * (1 if self._guidance is not None and self._guidance[1] <= 1 else 2)
@@ -192,7 +192,7 @@ def field_of(parameter: Parameter) -> str:
     """Return the name of a parameter's request field."""
     name = parameter.name
     is_taken = name in RESERVED_API_NAMES or name in Generic.model_fields or hasattr(Generic, name)
-    return PREFIX + name if is_taken else name
+    return RENAMED_FIELD_PREFIX + name if is_taken else name
 
 
 def _default_of(parameter: Parameter) -> Any:

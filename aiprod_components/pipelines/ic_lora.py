@@ -241,7 +241,7 @@ class ICLora(Upscaled, frozen=True):
         video = target.video
         if lora is None:
             assert self.image is not None, "its things are moved"
-            return guide_by_images(steps, self.tracks, chunk, video, picture=self.image.picture, strength=strength)
+            return guide_by_images(steps, self.tracks, chunk, video, first_frame=self.image.picture, strength=strength)
         size = replace(video, height=video.height // lora.downscale, width=video.width // lora.downscale)
         if self.flow:
             return (guide_by_flow(steps, self.flow, chunk, size, control=lora.control or "", strength=strength),)

@@ -44,7 +44,7 @@ GUIDANCE_ONLY_FIELDS = ("negative_prompt", "guidance_interval", "guidance_reuse_
 class Native(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=True):
     """Text (and a first frame) to a video or an image, as the model's own pipeline makes it."""
 
-    refines: ClassVar[bool] = False  # this pipeline has no stage 2
+    has_stage_2: ClassVar[bool] = False
     pipeline: Literal["native"] = "native"
     negative_prompt: str = Field(default="", description="What to avoid. Needs guidance.")
     num_inference_steps: int = Field(ge=1, description="Denoising steps.")

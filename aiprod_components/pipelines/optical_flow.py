@@ -30,7 +30,7 @@ PIXELS_AT_ONCE = 2**25
 class OpticalFlow(AsMp4, frozen=True):
     """The motion of a video as colours: the hue is the direction, the brightness the speed."""
 
-    refines: ClassVar[bool] = False  # this pipeline has no stage 2
+    has_stage_2: ClassVar[bool] = False
     pipeline: Literal["optical_flow"] = "optical_flow"
     prompt: Prompt = Field(default="optical flow", description="A title for the video. It changes nothing.")
     num_frames: int = Field(description="Number of frames, at least 2. Default: the whole video, up to the model's limit.")

@@ -16,13 +16,13 @@ from aiprod_components.plan import PlanBuilder
 
 # What is sent to the remote server for "no negative prompt". An empty string would not do: servers treat an
 # empty form field as missing, and use their default negative prompt.
-BLANK = " "
+EMPTY_NEGATIVE_PROMPT = " "
 
 
 class Remote(AsMp4, FromImage, Prompted, frozen=True):
     """Text (and a first frame) to a video, as the server of the model makes it."""
 
-    refines: ClassVar[bool] = False  # this pipeline has no stage 2
+    has_stage_2: ClassVar[bool] = False
     pipeline: Literal["remote"] = "remote"
     num_frames: int = Field(description="Number of frames. The model may make a few more or less.")
     negative_prompt: str | None = Field(default=None, description="What to avoid; empty: nothing. Default: the server's.")
@@ -40,11 +40,11 @@ class Remote(AsMp4, FromImage, Prompted, frozen=True):
     def drop_unused_defaults(self, given: Collection[str]) -> Self:
         """Return the request with its negative prompt in the form that is stored.
 
-        `given` names the fields that the client has set. If the client set an empty negative prompt, `BLANK` is
+        `given` names the fields that the client has set. If the client set an empty negative prompt, `EMPTY_NEGATIVE_PROMPT` is
         stored. If the client set none, "" is stored, which selects the remote server's default.
         """
         is_emptied = "negative_prompt" in given and self.negative_prompt == ""
-        stored = BLANK if is_emptied else (self.negative_prompt or "")
+        stored = EMPTY_NEGATIVE_PROMPT if is_emptied else (self.negative_prompt or "")
         return self.model_copy(update={"negative_prompt": stored})
 
     @property

@@ -35,7 +35,7 @@ from aiprod_components.values import Footage, FootageShape, InputAudio, LatentGr
 class Retake(GuidedVideo, frozen=True):
     """Regenerate a span of a video, in one sampling pass at the video's size. The rest stays as it is."""
 
-    refines: ClassVar[bool] = False  # this pipeline has no stage 2
+    has_stage_2: ClassVar[bool] = False
     pipeline: Literal["retake"] = "retake"
     reference_video: Reference = Field(description="The video. `strength` sets how closely the frames outside the span are kept.")
     from_seconds: float = Field(ge=0, allow_inf_nan=False, description="Start of the span, rounded to a latent frame.")

@@ -21,8 +21,8 @@ class TextToAudio(GuidedRequest, WithLoras, frozen=True):
     """Text to audio only, in one stage. The guidance fields apply to the audio."""
 
     needs_audio: ClassVar[bool] = True
-    refines: ClassVar[bool] = False  # there is no stage 2
-    has_images: ClassVar[bool] = False  # the result is an audio file
+    has_stage_2: ClassVar[bool] = False
+    has_frames: ClassVar[bool] = False  # the result is an audio file
     pipeline: Literal["text_to_audio"] = "text_to_audio"
     prompt: Prompt = Field(description="What to hear, in any language.")
     num_frames: int = Field(description="Length in frames, at `frame_rate`. Any number is allowed.")

@@ -11,7 +11,7 @@ from aiprod_components.plan import PlanBuilder
 class TI2VidOneStage(GuidedVideo, frozen=True):
     """Text-to-video or image-to-video in one stage, without refinement."""
 
-    refines: ClassVar[bool] = False
+    has_stage_2: ClassVar[bool] = False
     pipeline: Literal["ti2vid_one_stage"] = "ti2vid_one_stage"
 
     def record(self, steps: PlanBuilder, family: Family) -> None:

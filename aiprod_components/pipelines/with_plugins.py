@@ -27,30 +27,30 @@ from aiprod_components.pipelines.request.guided_request import GuidedRequest, no
 from aiprod_components.pipelines.request.mixins import WithDraft
 from aiprod_components.pipelines.request.video_request import VideoRequest, check_steps
 from aiprod_components.plan import Plan
-from aiprod_components.plugins import Plugins, PluginUse, blaming
-from aiprod_components.plugins.entry_points import storing_problem
+from aiprod_components.plugins import Plugins, PluginUse, wrap_plugin_errors
+from aiprod_components.plugins.entry_points import json_round_trip_problem
 
 NO_FAMILIES: Mapping[str, Family] = {}  # an empty mapping, as a default argument
-CHOICES = ("pipeline", "scheduler", "sampler", "guider")  # the fields by which a request can choose a part of a plugin
+PLUGIN_CHOICE_FIELDS = ("pipeline", "scheduler", "sampler", "guider")  # request fields whose value may name a part of a plugin
 
 
 class WithPlugins(VideoRequest, frozen=True):
-    """The first base of every request class of a family with plugins."""
+    """Adds the plugins' validators and stages to a request. Each derived class inherits from this, then from a built-in pipeline."""
 
-    # Without their options, since all families with the same plugins share these classes.
+    # The plugins are stored without their options, since all families with the same plugins share these classes.
     _plugins: ClassVar[Plugins]
     _make_graph: ClassVar[Callable[..., Graph]]
 
     @model_validator(mode="after")
     def _run_plugin_validators(self) -> Self:
         for use in self._plugins:
-            if problem := storing_problem(self.fields_of(use)):
+            if problem := json_round_trip_problem(self.fields_of(use)):
                 raise PluginError(f"plugin {use.name}: {problem}")
         return self
 
     def fields_of(self, use: PluginUse) -> BaseModel:
         """Return the request's values of a plugin's fields, in the plugin's own model. Raises InvalidRequestError."""
-        with blaming(f"a validator of plugin {use.name}"):
+        with wrap_plugin_errors(f"a validator of plugin {use.name}"):
             return validated(use.fields_model, {name: getattr(self, name) for name in use.fields_model.model_fields})
 
     @classmethod
@@ -60,12 +60,12 @@ class WithPlugins(VideoRequest, frozen=True):
 
     def used_plugins(self) -> list[PluginUse]:
         """Return the plugins without which this request would give another video."""
-        used = {self._plugins.owner_of(kind, getattr(self, kind, None)) for kind in CHOICES}
+        used = {self._plugins.owner_of(kind, getattr(self, kind, None)) for kind in PLUGIN_CHOICE_FIELDS}
         used |= {stage.plugin for stage in self._wanted_stages()}
         return [use for use in self._plugins if use.name in used or self.fields_of(use) != use.fields_model()]
 
     def _wanted_stages(self) -> list[StageUse]:
-        if not self.has_images or isinstance(self, OpticalFlow):  # the result shows nothing that a model has made
+        if not self.has_frames or isinstance(self, OpticalFlow):  # the result shows nothing that a model has made
             return []
         stages = map(self._plugins.find_stage, self._plugins.stage_names)
         uses = (StageUse(use.name, stage, self.fields_of(use), self.prompt, self.seed) for use, stage in stages)
@@ -104,7 +104,7 @@ class WithPlugins(VideoRequest, frozen=True):
         self.check(family)
         use, code = next((use, each.code) for use in self._plugins for each in use.plugin.pipelines if each.name == self.pipeline)
         title = f"pipeline {self.pipeline} of plugin {use.name}"
-        with blaming(title):
+        with wrap_plugin_errors(title):
             clip = load_code(code)(type(self)._make_graph(self, self.fields_of(use), family=family, families=families))
         if not isinstance(clip, Clip):
             raise PluginError(f"{title} returned a {type(clip).__name__}", hint="it must return its last clip")

@@ -215,7 +215,7 @@ def read_names(named: Any) -> NamedPlugins:
 
 
 @contextmanager
-def blaming(part: str) -> Iterator[None]:
+def wrap_plugin_errors(part: str) -> Iterator[None]:
     """Turn whatever a plugin's code raises into a PluginError that names `part`, such as "stage logo of plugin acme".
 
     AIPROD's own errors pass, such as a cancellation or the plugin's refusal of a request.

@@ -21,9 +21,9 @@ from aiprod_components.files.presence import walk_files
 from aiprod_components.graph import BUILT_IN
 
 GROUP = "aiprod.plugins"
-VALID_NAME = re.compile(r"[a-z][a-z0-9_]{0,39}")  # of a stage or a pipeline
+VALID_NAME = re.compile(r"[a-z][a-z0-9_]{0,39}")  # the name of a plugin's stage or pipeline
 CLASS_PATH = re.compile(r"[\w.]+:\w+")
-OTHER_DEPLOYMENTS = ("family", "ingress", "dispatcher", "moderator", "stages")  # deployments that are no stages
+RESERVED_DEPLOYMENT_NAMES = ("family", "ingress", "dispatcher", "moderator", "stages")  # no stage may have these names
 
 
 @dataclass(frozen=True)
@@ -80,7 +80,7 @@ def _find_entry(name: str) -> EntryPoint:
 
 def _problems(plugin: Plugin) -> Iterator[str]:
     """Describe what is wrong with a declaration, each with the way out."""
-    stages = [*(stage.name for stage in BUILT_IN.stages), *OTHER_DEPLOYMENTS]
+    stages = [*(stage.name for stage in BUILT_IN.stages), *RESERVED_DEPLOYMENT_NAMES]
     pipelines = [pipeline.name for pipeline in BUILT_IN.pipelines]
     for kind, parts, taken in (("stage", plugin.stages, stages), ("pipeline", plugin.pipelines, pipelines)):
         for part in parts:
@@ -104,11 +104,11 @@ def _problems(plugin: Plugin) -> Iterator[str]:
             yield f"field {name} has no default; give it one, since requests need not know the plugin"
         if field.alias or field.validation_alias:
             yield f"field {name} has an alias; name the field as requests do"
-    if plugin.fields is not None and (problem := storing_problem(plugin.fields())):
+    if plugin.fields is not None and (problem := json_round_trip_problem(plugin.fields())):
         yield problem
 
 
-def storing_problem(fields: BaseModel) -> str | None:
+def json_round_trip_problem(fields: BaseModel) -> str | None:
     """Say why a plugin's fields would change on their way to its stage, or return None. They travel as JSON, and are validated again."""
     try:
         again = type(fields).model_validate_json(fields.model_dump_json(round_trip=True))

@@ -19,11 +19,11 @@ STORE_TIMEOUT = timedelta(seconds=30)
 class Activity(NamedTuple):
     """A reading of one thread's activity. A counter that grows between two readings shows that the thread makes progress.
 
-    `operations` counts the memory allocations on the thread's GPU. It is None if the device has no such counter.
+    `allocations` counts the memory allocations on the thread's GPU. It is None if the device has no such counter.
     """
 
     cpu_seconds: float = 0.0
-    operations: int | None = None
+    allocations: int | None = None
     is_compiling: bool = False
 
 

@@ -242,7 +242,7 @@ def _images(call: DrawFlow, progress: Progress) -> Iterator[UInt8[Tensor, "1 t H
         for first in range(0, flow.forward.shape[1], FRAMES_RENDERED_AT_ONCE):
             part = slice(first, first + FRAMES_RENDERED_AT_ONCE)
             hidden = None if flow.hidden is None else flow.hidden[:, part]
-            image = draw_flow(flow.forward[:, part], frame_rate=call.video.frame_rate, hidden=hidden)
+            image = draw_flow(flow.forward[:, part], frame_rate=call.video.frame_rate, occluded=hidden)
             yield image
             done += image.shape[1]
             progress.advance(done, call.video.num_frames)

@@ -22,7 +22,7 @@ from aiprod_components.errors import ConfigError, PluginError
 from aiprod_components.families.base import Family
 from aiprod_components.media.output.encoders import Encoder
 from aiprod_components.media.readers.colours import as_rgb
-from aiprod_components.plugins import blaming
+from aiprod_components.plugins import wrap_plugin_errors
 from aiprod_components.stages.base import Progress, UnfinishedResult, finish_in_this_thread
 from aiprod_components.stages.video_file import CHUNK, Pixels, collect_frames, make_video
 from aiprod_components.tensors import Frames, Latents, TensorTree
@@ -73,7 +73,7 @@ class PluginStage:
 
     def _run(self, value: object, call: RunPluginStage, progress: Progress) -> Any:
         """Call the plugin's `run`."""
-        with blaming(self._title):
+        with wrap_plugin_errors(self._title):
             fields = self._fields_model.model_validate_json(call.fields)
             return self._instance.run(value, StageCall(fields, call.prompt, call.seed, call.given, call.video, progress))
 
@@ -137,7 +137,7 @@ class FramesStage(PluginStage):
                 progress.advance(done, video.num_frames)  # lets a stage be cancelled that reads all frames before it yields one
                 yield piece.to(self._device)
 
-        with blaming(self._title):
+        with wrap_plugin_errors(self._title):
             for piece in self._run(pieces(), call, progress):
                 if not isinstance(piece, Tensor) or piece.dtype != torch.uint8 or piece.shape[1:] != (video.height, video.width, 3):
                     raise self._wrong(_describe(piece), instead_of=expected)

@@ -69,8 +69,8 @@ class PromptEnhancer:
         if max_tokens == 0:
             return prompt, f"the instruction of {tokens.shape[1]} tokens leaves no room for an answer"
         answer = self._model.answer(tokens, max_tokens=max_tokens, watch=lambda written: progress.advance(written, MAX_ENHANCED_TOKENS))
-        if not answer.ended:
-            return prompt, "the answer repeats itself" if answer.loops else f"the answer did not end within {max_tokens} tokens"
+        if not answer.is_finished:
+            return prompt, "the answer repeats itself" if answer.is_looping else f"the answer did not end within {max_tokens} tokens"
         if self._form is not None:
             enhanced = self._form.read_answer(answer.text, prompt=prompt)
             return enhanced, None if enhanced else "it describes no scene"

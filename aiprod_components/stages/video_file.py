@@ -106,7 +106,7 @@ def make_part(chunks: Iterator[Pixels], call: EncodePart, *, watermark: Watermar
         number=call.number,
         start=call.start,
         is_last=call.is_last,
-        sound=_audio_of(call.chunk, seconds=call.start / shape.frame_rate + shape.seconds, start=call.audio_start),
+        audio=_audio_of(call.chunk, seconds=call.start / shape.frame_rate + shape.seconds, start=call.audio_start),
         audio_start=call.audio_start,
         encoder=encoder,
     )
@@ -156,7 +156,7 @@ def _audio_of(call: DecodeVideo, *, seconds: float, start: float = 0.0) -> Wavef
 
 def _encode(chunks: Iterator[Pixels], call: DecodeVideo, encoder: Encoder, *, sound: Waveform | None) -> bytes:
     if call.container == "mp4":
-        return encode_chunks(chunks, frame_rate=call.video.frame_rate, sound=sound, encoder=encoder)
+        return encode_chunks(chunks, frame_rate=call.video.frame_rate, audio=sound, encoder=encoder)
     if call.container == NPY:
         return encode_npy(chunk[0].numpy() for chunk in chunks)
     (still,) = chunks

@@ -116,7 +116,7 @@ def _encoded(shown: Shown, plan: Plan) -> Shown:
     video: Any = plan.steps[-1].call
     shape = (1, video.video.num_frames, video.video.height, video.video.width, 3)
     pixels = torch.frombuffer(bytearray(shown.frames), dtype=torch.uint8).reshape(shape)
-    encode_chunks([pixels], frame_rate=video.video.frame_rate, sound=Waveform(shown.sound, 48_000))
+    encode_chunks([pixels], frame_rate=video.video.frame_rate, audio=Waveform(shown.sound, 48_000))
     return shown
 
 

@@ -101,7 +101,7 @@ class JobRun:
             self._job_cache.keys[name].identity,
             self._job_cache.keys[name].scope,
             publish=publish,
-            family=job.family if step.other is None else step.other.name,
+            family=job.family if step.other_family is None else step.other_family.name,
             traceparent=self._traceparent,
             priority=self._priority,
             is_repeated=self._tries > 1 or job.attempt > 1 or job.workers_lost > 0,
@@ -265,7 +265,7 @@ class JobRun:
             return self.order(step)
 
         self._report_forwarders = {source: step.name for step in reversed(steps_to_run(self.plan, cached=cached)) for source in step.inputs}
-        for name in (self.plan.output, *(step.name for step in self.plan.steps if step.is_aside)):
+        for name in (self.plan.output, *(step.name for step in self.plan.steps if step.is_side_effect)):
             self._report_forwarders.pop(name, None)  # `_take` gets their reports
         if self._args.checks_frames:
             self._checked_previews = CheckedPreviews(

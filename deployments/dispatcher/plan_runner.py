@@ -99,7 +99,7 @@ async def run_plan(
             if (failure := end.result()) is None:
                 results[step.name] = response
                 on_ended(step)
-                if step.is_aside or step.name == plan.output:
+                if step.is_side_effect or step.name == plan.output:
                     results[step.name] = await response
                     if on_result is not None:
                         await on_result(step, results[step.name])
@@ -123,7 +123,7 @@ async def run_plan(
 def steps_to_run(plan: Plan, *, cached: Iterable[str]) -> list[Step]:
     """Return the steps that the plan's output and its steps aside need, given the results that are cached."""
     there = set(cached)
-    needed = {plan.output, *(step.name for step in plan.steps if step.is_aside)}
+    needed = {plan.output, *(step.name for step in plan.steps if step.is_side_effect)}
     for step in reversed(plan.steps):
         if step.name in needed and step.name not in there:
             needed.update(step.inputs)

@@ -12,7 +12,7 @@ from aiprod_components.families.base import Family, listing_loras_once
 from aiprod_components.pipelines import SCHEDULE_FIELDS, with_defaults
 from aiprod_components.pipelines.features.first_frame import plan_video
 from aiprod_components.pipelines.request.derived import extend_request
-from aiprod_components.pipelines.request.storage import MEDIA, PLUGINS, dump_request, load_request
+from aiprod_components.pipelines.request.storage import PLUGINS, UPLOAD_TYPES_BY_KEY, dump_request, load_request
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.plan import describe
 from deployments.config.settings import ApiArgs
@@ -161,7 +161,7 @@ def _without_empty_lists(value: Any) -> Any:
 
 
 def _settings_of(row: Fields) -> Fields:
-    return {name: value for name, value in row.items() if name not in (*MEDIA, "known")}
+    return {name: value for name, value in row.items() if name not in (*UPLOAD_TYPES_BY_KEY, "known")}
 
 
 def _uploads(record: Fields) -> Iterator[tuple[str, str, str]]:
@@ -173,7 +173,7 @@ def _uploads(record: Fields) -> Iterator[tuple[str, str, str]]:
         if isinstance(value, list):
             places = {f"{name}_{index}": row for index, row in enumerate(cast("list[Any]", value))}
         for place, medium in places.items():
-            for kind in MEDIA:
+            for kind in UPLOAD_TYPES_BY_KEY:
                 if isinstance(medium, dict) and kind in medium:
                     stored = cast(Fields, medium)[kind]  # inside a part with its settings, or by itself
                     yield place, kind, stored if isinstance(stored, str) else stored[kind]

@@ -58,7 +58,7 @@ def calls_of(plan: Plan, rehearsals: Mapping[str, Rehearsal], gpus: Sequence[GPU
             on_ranks[gpu.timing_key] = {size: each / (needs.seconds(gpu) or each) for size, each in seconds.items()}
         cost = CallCost(
             stage=task.stage,
-            family=None if step.other is None else task.family,
+            family=None if step.other_family is None else task.family,
             inputs=task.inputs,
             steps=sampling_of(step.call)[0],  # the number of sampler steps
             units=task.units,

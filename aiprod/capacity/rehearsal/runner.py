@@ -100,7 +100,7 @@ class Rehearsal:
     """
 
     def __init__(self, family: Family, plan: Plan, gpu: GPUKind | None = None, *, skips_others: bool = False) -> None:
-        other = next((step.stage_id for step in plan.steps if step.other is not None), None)
+        other = next((step.stage_id for step in plan.steps if step.other_family is not None), None)
         if other and not skips_others:
             raise ConfigError(f"{other} is another model's stage, and only one model is rehearsed; leave first_frame_model out")
         self.family = family
@@ -126,8 +126,8 @@ class Rehearsal:
 
     def _is_own(self, step: Step) -> bool:
         if self.family.name in self._plan.other_families:
-            return step.other is not None and step.other.name == self.family.name
-        return step.other is None
+            return step.other_family is not None and step.other_family.name == self.family.name
+        return step.other_family is None
 
     def _stand_ins(self, step: Step, results: Mapping[str, Any]) -> dict[str, Any]:
         """Return the inputs of a step that no rehearsal makes: encoded files, and the results of other families."""

@@ -34,8 +34,8 @@ class NamedModel:
         # `plan_requests` plans a mix of requests, each with a weight for how often it occurs. Here the mix has one request.
         traffic_weight = 1.0
         ((planned, _),) = plan_requests([(body, traffic_weight)], [family])
-        # `step.other` is set on a step that calls a stage of another model.
-        if other := next((step.stage_id for step in planned.plan.steps if step.other is not None), None):
+        # `step.other_family` is set on a step that calls a stage of another model.
+        if other := next((step.stage_id for step in planned.plan.steps if step.other_family is not None), None):
             raise InvalidRequestError(f"{other} is another model's stage, and only one model is checked", field="request")
         return planned.plan
 

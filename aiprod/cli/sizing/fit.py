@@ -102,7 +102,7 @@ def fit(
     report: dict[str, Any] = {
         "family": family.title,
         "pipeline": planned.request.pipeline,
-        "video": planned.request.video.describe() if planned.request.has_images else "audio only",
+        "video": planned.request.video.describe() if planned.request.has_frames else "audio only",
         "card": {"name": gpu_kind.name, "memory_gb": gpu_kind.memory_gb, "report": gpu_kind.report},
         "stages": describe(fits, gpu_kind),
         "shared_process": describe_together(together),

@@ -14,7 +14,7 @@ from aiprod.cli.videos.options import read_lora
 from aiprod_client.settings import VideoSettings
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.pipelines import PIPELINES
-from aiprod_components.pipelines.request.field_errors import OTHER_NAMES
+from aiprod_components.pipelines.request.field_errors import FIELD_SYNONYMS
 from deployments.service.parsing import other_clients
 from deployments.service.parsing.other_clients import Ignored, Neutral, Synonym
 from deployments.service.parsing.request_reader import INTERNAL, RENAMED, VideoFields
@@ -115,7 +115,7 @@ def resembled_field(name: str, *, beside: Collection[str]) -> str | None:
 
 @cache
 def _similar_fields(name: str) -> list[str]:
-    called_so = [field for field, others in OTHER_NAMES.items() if name in others.split()]
+    called_so = [field for field, others in FIELD_SYNONYMS.items() if name in others.split()]
     alike = [each for each in (*FIELDS, *SYNONYMS) if each[:1] == name[:1] and abs(len(each) - len(name)) <= 1]
     misspelt = get_close_matches(name, alike, n=1, cutoff=LIKE_A_TYPO)
     meant = (SYNONYMS.get(each, each) for each in (*called_so, *misspelt))

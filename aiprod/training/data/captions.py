@@ -195,7 +195,7 @@ def sample_frames(video: Path) -> list[Image.Image]:
             every *= 2
         number += 1
 
-    scan_video_file(video, side=FRAME_SIDE, on_frame=see)
+    scan_video_file(video, thumbnail_side=FRAME_SIDE, on_frame=see)
     chosen = dict.fromkeys(np.linspace(0, len(frames) - 1, FRAMES_PER_CLIP).round().astype(int).tolist())
     return [Image.fromarray(frames[index]) for index in chosen]
 

@@ -110,7 +110,7 @@ def inspect_files(
 
     results |= zip(
         uncached.values(),
-        scan_video_files(list(uncached), side=THUMBNAIL_SIDE, inspect=inspect, watch=lambda: watch(next(done) / len(uncached))),
+        scan_video_files(list(uncached), thumbnail_side=THUMBNAIL_SIDE, inspect=inspect, watch=lambda: watch(next(done) / len(uncached))),
         strict=True,
     )
     return {file: results[digest] if isinstance(digest, str) else digest for file, digest in digests.items()}

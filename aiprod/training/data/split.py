@@ -135,7 +135,7 @@ class _ClipWriter:
         shown = (piece.frames[bisect_right(times, times[0] + (number + 0.49) / rate) - 1] for number in range(count))
         frames = (_without_bars(self._scenes.read(frame), bars) for frame in shown)
         with replacing(file) as partial:
-            write_planes(frames, partial, rate=rate, sound=self._audio(start=times[0], seconds=float(count / rate)))
+            write_planes(frames, partial, rate=rate, audio=self._audio(start=times[0], seconds=float(count / rate)))
 
     def _bars_of(self, piece: Piece) -> Bars:
         frames = piece.frames[:: ceil(len(piece.frames) / FRAMES_FOR_BARS)]

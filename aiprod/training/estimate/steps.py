@@ -229,7 +229,9 @@ def _backbone(
     is_frozen = lora == 0  # then keys and values need no gradients, and nothing before them is saved
     of_caption = rows * CAPTION_TOKENS * config.width * (2 * _number(recipe) if is_frozen else CAPTION_ACTIVATION_BYTES[recipe.precision])
     of_weights = _narrowed(recipe, layers.weights + (lora or 0))
-    held = unit * activation_bytes(config, recipe.precision, is_trained=lora is None, checkpointing=recipe.checkpointing, levels=levels)
+    held = unit * activation_bytes(
+        config, recipe.precision, is_trained=lora is None, checkpointing=recipe.checkpointing, levels_per_token=levels
+    )
     if recipe.checkpointing:
         held += 2 * of_caption + of_weights / blocks
         inputs = unit * BLOCK_INPUT_BYTES * (blocks - 1)

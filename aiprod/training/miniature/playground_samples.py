@@ -67,7 +67,7 @@ def _render_mp4(scene: Scene, *, side: int, has_audio: bool = True) -> bytes:
     if not has_audio:
         return encode_chunks([frames], frame_rate=RATE)
     audio = render_audio(scene, num_samples=round(FRAMES / RATE * SAMPLE_RATE), sample_rate=SAMPLE_RATE)
-    return encode_chunks([frames], frame_rate=RATE, sound=Waveform(audio[None], SAMPLE_RATE))
+    return encode_chunks([frames], frame_rate=RATE, audio=Waveform(audio[None], SAMPLE_RATE))
 
 
 if __name__ == "__main__":

@@ -121,7 +121,7 @@ class AudioStreamObjective(Objective[AudioStreamRecipe, SoundStream]):
         clean_audio = self._encode(samples)
         if recipe.listening:
             audio, _ = self._noisy(clean_audio, audio_levels, generator)
-            velocity = as_latents(model(self.backbone, video, audio, context).pictures, like=noise)
+            velocity = as_latents(model(self.backbone, video, audio, context).video, like=noise)
             return F.mse_loss(velocity, noise - clean)
         seen = model.watch(self.backbone, video, context)
         joined = (torch.rand(len(levels), generator=generator) >= recipe.apart).float().to(self.device)

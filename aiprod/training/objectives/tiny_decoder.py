@@ -14,7 +14,7 @@ from aiprod_components.media.frames import to_unit
 from aiprod_components.models.aiprod_v2.video_vae import VideoVAE, VideoVAEConfig
 from aiprod_components.models.checkpoint import load_model
 from aiprod_components.models.tiny_decoder import TinyDecoder, read_tiny_decoder, write_tiny_decoder
-from aiprod_components.models.tiny_decoder_file import OWN_FILE, TinyDecoderConfig
+from aiprod_components.models.tiny_decoder_file import TINY_DECODER_FILE, TinyDecoderConfig
 
 GREY = 0.5  # initial bias of the output layer, so that an untrained decoder gives mid-grey frames
 
@@ -42,10 +42,10 @@ class TinyDecoderObjective(Objective[TinyDecoderRecipe, TinyDecoder]):
     def prepare(self) -> None:
         """Initialize the weights. With `start_from`, load the workspace's existing tiny decoder. Otherwise, start with grey frames."""
         if self.recipe.start_from is not None:
-            # The workspace's folder of weights holds an AIPROD v2 model (`FAMILY`). `OWN_FILE` is its tiny decoder's file.
+            # The workspace's folder of weights holds an AIPROD v2 model (`FAMILY`).
             latent_format = make_family(FAMILY, weights=str(self.workspace.weights)).tiny_decoder_format
             assert latent_format is not None
-            self.model.load_state_dict(read_tiny_decoder(self.workspace.weights / OWN_FILE, latent_format).state_dict())
+            self.model.load_state_dict(read_tiny_decoder(self.workspace.weights / TINY_DECODER_FILE, latent_format).state_dict())
             return
         assert self.model.leave.bias is not None  # `leave` is the output layer
         self.model.leave.bias.fill_(GREY)
@@ -61,7 +61,7 @@ class TinyDecoderObjective(Objective[TinyDecoderRecipe, TinyDecoder]):
         return {"held_out": errors["loss"]} if errors else {}
 
     def finish(self) -> None:
-        write_tiny_decoder(self.model, self.workspace.output / OWN_FILE)
+        write_tiny_decoder(self.model, self.workspace.output / TINY_DECODER_FILE)
 
     @torch.no_grad()
     def _encoded(self, pixels: Pixels) -> Tensor:

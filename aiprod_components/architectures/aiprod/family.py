@@ -29,7 +29,7 @@ from aiprod_components.models.tiny_decoder_file import TinyLatents
 if TYPE_CHECKING:
     from torch import nn
 
-    from aiprod_components.models.checkpoint import Layers
+    from aiprod_components.models.checkpoint import SelectLayers
 
 MINIATURE = "miniature"
 # The full-size backbone's size in FP8, as a fraction of its size in BF16. Layers outside the blocks stay in FP32.
@@ -102,14 +102,14 @@ class AiprodFamily(Family):
     def describe(self, name: str, folder: Path | None) -> NetworkDescription:
         return self.components[name].describe(name, folder)
 
-    def load(self, name: str, *, bfloat16_layers: "Layers | None" = None) -> "nn.Module":
+    def load(self, name: str, *, bfloat16_layers: "SelectLayers | None" = None) -> "nn.Module":
         return self.components[name].load(name, self.folder_of(name), bfloat16_layers=bfloat16_layers)
 
     def changeable_shapes(self, name: str) -> Shapes:
         if (folder := self.folder_of(name)) is None:
-            from aiprod_components.models.aiprod_v2.builder import changeable_shapes
+            from aiprod_components.models.aiprod_v2.builder import lora_target_shapes
 
-            return changeable_shapes(self.components[name].config)
+            return lora_target_shapes(self.components[name].config)
         return changeable_layers(shapes_in(folder / f"{name}.safetensors")) if self.has(name) else {}
 
     @cached_property
@@ -166,7 +166,7 @@ class AiprodFamily(Family):
 class OutlinedFamily(OutlinedLoras, AiprodFamily):
     """The family on the meta device."""
 
-    def load(self, name: str, *, bfloat16_layers: "Layers | None" = None) -> "nn.Module":
+    def load(self, name: str, *, bfloat16_layers: "SelectLayers | None" = None) -> "nn.Module":
         return self.components[name].outline(name, self.folder_of(name))
 
 

@@ -14,7 +14,7 @@ from aiprod_components.families.model_file import LORA_FILES, MAGNITUDES_FILE, M
 from aiprod_components.files.presence import is_file
 from aiprod_components.hub.repositories import fetch_model, find_name
 from aiprod_components.models.configs import BackboneConfig, VideoVAEConfig, read_config
-from aiprod_components.models.tiny_decoder_file import OWN_FILE
+from aiprod_components.models.tiny_decoder_file import TINY_DECODER_FILE
 from aiprod_components.values import VideoShape
 
 # What is shown as the licence of a model that a user has trained.
@@ -41,8 +41,8 @@ def fetch_weights(weights: str) -> Path:
 def with_folder(family: AiprodFamily, folder: Path) -> AiprodFamily:
     """Return the family updated from the files in a model folder. Raises CheckpointError for a damaged `model.json`."""
     family = _with_sizes(replace(family, weights=folder), folder)  # reads the numbers of channels and blocks
-    if is_file(folder / OWN_FILE):  # the model has its own tiny decoder, a small and fast stand-in for the VAE's
-        family = replace(family, tiny_decoder=folder / OWN_FILE)
+    if is_file(folder / TINY_DECODER_FILE):  # the model has its own tiny decoder, a small and fast stand-in for the VAE's
+        family = replace(family, tiny_decoder=folder / TINY_DECODER_FILE)
     if (model := ModelFile.read(folder)) is None:
         return family
     video = VideoShape(**model.video.model_dump())  # the shape of the model's default video

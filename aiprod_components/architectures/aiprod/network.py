@@ -79,7 +79,7 @@ class FlowNetwork:
             return [RowPrediction(part, None) for part in _clips(self._backbone(images, context, block_mask), images.grid)]
         # Video and audio together: the audio network runs the backbone's blocks alongside its own.
         velocities = self._audio(self._backbone, images, audio, context, block_mask, self._joined(rows), _video_attends_to_audio(rows))
-        return [RowPrediction(*parts) for parts in zip(_clips(velocities.pictures, images.grid), _audios(velocities.sound), strict=True)]
+        return [RowPrediction(*parts) for parts in zip(_clips(velocities.video, images.grid), _audios(velocities.audio), strict=True)]
 
     def predict_cached(self, rows: Sequence[Row], runner: BlockRunner, *, video: VideoShape, loras_of: LoraContext) -> list[RowPrediction]:
         """Predict rows that read or fill the block cache. Each row decides whether it can skip blocks; only the others are computed."""

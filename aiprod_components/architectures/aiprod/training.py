@@ -118,7 +118,7 @@ def _config(family: AiprodFamily) -> BackboneConfig:
 
 
 def _activations(family: AiprodFamily, precision: str, is_trained: bool, checkpointing: bool) -> float:
-    return activation_bytes(_config(family), precision, is_trained=is_trained, checkpointing=checkpointing, levels=1)
+    return activation_bytes(_config(family), precision, is_trained=is_trained, checkpointing=checkpointing, levels_per_token=1)
 
 
 TRAINING = Training[AiprodFamily](

@@ -27,8 +27,8 @@ def warn_of_request(family: Family, request: VideoRequest, plan: Plan) -> list[s
     input_video = _input_video_of(request)
     uses_prompts = any(isinstance(step.call, EncodePrompt) for step in plan.steps)
     prompts = list(request.prompts) if uses_prompts else []
-    # Whether a LoRA has to move the camera without an input video to follow. `has_images` means that the output has frames.
-    needs_camera_move = request.has_images and input_video is None and _moves_camera(request, family)
+    # Whether a LoRA has to move the camera without an input video to follow.
+    needs_camera_move = request.has_frames and input_video is None and _moves_camera(request, family)
     has_media = bool(images) or isinstance(request, Retake | ICLora)  # these two kinds of request have an input video
     lora_names = [lora.name for lora in request.loras] if isinstance(request, WithLoras) else []
     warnings = [warn_of_prompts(prompts, loras=lora_names), warn_of_images(images)]

@@ -32,21 +32,21 @@ class VAEKind:
     overlap: int = 64  # overlap of neighbouring tiles, in pixels
 
 
-# In `Footprint(first, later)`, the numbers are the decoder's activation values per pixel: for the first latent frame,
+# In `Footprint(first_frame, later_frame)`, the numbers are the decoder's activation values per pixel: for the first latent frame,
 # and for each further latent frame. `at_once` is the max number of latent frames that the VAE processes together.
 # `pairs` is the size of the VAE's attention mask, in values for each pair of latents.
 IMAGE_VAE = VAEKind(Footprint(770), small=1024, overlap=256)  # the VAEs of image models
 # The known VAEs, by class name and spatial compression ratio.
 VAES = {
-    (WAN_VAE, 8): VAEKind(Footprint(2900, 1250, at_once=2)),
-    (WAN_VAE, 16): VAEKind(Footprint(2150, 1250, at_once=2)),
+    (WAN_VAE, 8): VAEKind(Footprint(2900, 1250, max_frames=2)),
+    (WAN_VAE, 16): VAEKind(Footprint(2150, 1250, max_frames=2)),
     ("AutoencoderKL", 8): IMAGE_VAE,
     ("AutoencoderKLFlux2", 8): IMAGE_VAE,
     ("AutoencoderKLQwenImage", 8): VAEKind(Footprint(1750)),
-    ("AutoencoderKLHunyuanVideo", 8): VAEKind(Footprint(1500, 4600, at_once=5, pairs=4)),
+    ("AutoencoderKLHunyuanVideo", 8): VAEKind(Footprint(1500, 4600, max_frames=5, mask_per_pair=4)),
     ("AutoencoderKLHunyuanVideo15", 16): VAEKind(Footprint(900, 3600)),
     ("AutoencoderKLLTXVideo", 32): VAEKind(Footprint(80, 400), small=512),
-    ("AutoencoderKLCogVideoX", 8): VAEKind(Footprint(5200, 6000, at_once=4), small=288),
+    ("AutoencoderKLCogVideoX", 8): VAEKind(Footprint(5200, 6000, max_frames=4), small=288),
     ("AutoencoderKLMochi", 8): VAEKind(Footprint(4150, 5650)),
 }
 
@@ -107,14 +107,14 @@ def encoding_bytes(vae: Any, video: VideoShape, *, frames: int) -> float | None:
     if (kind := vae_kind_of(vae)) is None:
         return None
     space = spatial_compression_of(vae)
-    numbers = ENCODER_FRACTION * kind.footprint.numbers((frames, video.height // space, video.width // space), space=space)
+    numbers = ENCODER_FRACTION * kind.footprint.peak_values((frames, video.height // space, video.width // space), space=space)
     return WORKSPACE_FACTOR * (next(vae.parameters()).element_size() * numbers + 2 * FRAME_BYTES * video.pixels)  # pipelines copy the video
 
 
 def _count_bytes(vae: Any, video: VideoShape, tile: Size) -> int:
     space = spatial_compression_of(vae)
     number_bytes = next(vae.decoder.parameters()).element_size()
-    return number_bytes * VAES[type(vae).__name__, space].footprint.numbers(tile, space=space) + FRAME_BYTES * video.pixels
+    return number_bytes * VAES[type(vae).__name__, space].footprint.peak_values(tile, space=space) + FRAME_BYTES * video.pixels
 
 
 def _count_frames(latents: Tensor) -> int:
@@ -129,5 +129,5 @@ def choose_mosaic(vae: Any, latents: Tensor, video: VideoShape, *, budget: Memor
     sides = latents.shape[-2:]
     in_time = [Cut(1, _count_frames(latents))]
     cuts = [in_time, *(find_cuts(side, small=kind.small // space, overlap=overlap) for side in sides)]
-    _, *sizes = choose_size(cuts, partial(_count_bytes, vae, video), budget, is_modest=can_stay_untiled(vae, video), ranks=ranks)
+    _, *sizes = choose_size(cuts, partial(_count_bytes, vae, video), budget, may_stay_untiled=can_stay_untiled(vae, video), ranks=ranks)
     return Mosaic(*(tiles_along(side, tile=max(size, overlap + 1), overlap=overlap) for side, size in zip(sides, sizes, strict=True)))

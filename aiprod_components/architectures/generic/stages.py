@@ -35,7 +35,7 @@ from aiprod_components.families.options import GROUP_OFFLOAD
 from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.media.footage import read_footage
 from aiprod_components.media.images import as_image, read_image, read_whole_image
-from aiprod_components.plugins import blaming
+from aiprod_components.plugins import wrap_plugin_errors
 from aiprod_components.stages.base import Progress, UnfinishedResult
 from aiprod_components.stages.shared_networks import load_once
 from aiprod_components.stages.stage_loras import StageLoras
@@ -150,7 +150,7 @@ class _StagePipeline:
         title = self._family.signature.title
         plugins = self._family.index.plugins
         with ExitStack() as stack:
-            stack.enter_context(blaming(f"{title} with plugin {' and '.join(plugins)}") if plugins else nullcontext())
+            stack.enter_context(wrap_plugin_errors(f"{title} with plugin {' and '.join(plugins)}") if plugins else nullcontext())
             offloads = self._family.options.offload == GROUP_OFFLOAD
             for name, part in vars(self._pipeline).items():
                 if isinstance(part, nn.Module) and name in self._family.description.networks:

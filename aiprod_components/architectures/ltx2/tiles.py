@@ -119,7 +119,7 @@ def fit_tile(x: Tensor, unit: Scale, *, tiling: str, budget: MemoryBudget | None
 
     cuts = [find_cuts(frames, small=FIXED_TILE.frames, overlap=FIXED_TILE.overlap_frames)]
     cuts += [find_cuts(side, small=FIXED_TILE.side, overlap=FIXED_TILE.overlap_side) for side in sides]
-    frames, height, width = choose_size(cuts, need, budget, is_modest=math.prod(whole) <= MAX_UNTILED_LATENTS, ranks=ranks)
+    frames, height, width = choose_size(cuts, need, budget, may_stay_untiled=math.prod(whole) <= MAX_UNTILED_LATENTS, ranks=ranks)
     return replace(FIXED_TILE, frames=frames, side=height, width=width)
 
 
@@ -136,7 +136,7 @@ def working_bytes(latents: Size, unit: Scale, *, dtype: torch.dtype, tiling: str
 def _count_bytes(tile: Size, x: Tensor, unit: Scale) -> float:
     _, height, width = count_latents(x, unit)
     pixels = tile[0] * PIXEL_SCALE.frames * height * width * PIXEL_SCALE.side**2
-    return float(x.element_size() * FOOTPRINT.numbers(tile, space=PIXEL_SCALE.side) + FRAME_BYTES * pixels + x.nbytes)
+    return float(x.element_size() * FOOTPRINT.peak_values(tile, space=PIXEL_SCALE.side) + FRAME_BYTES * pixels + x.nbytes)
 
 
 def _count_padded(tile: Size) -> int:

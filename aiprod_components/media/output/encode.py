@@ -46,7 +46,7 @@ def encode_chunks(
     chunks: Iterable[UInt8[Tensor, "B t H W 3"]],
     *,
     frame_rate: float,
-    sound: Waveform | None = None,
+    audio: Waveform | None = None,
     encoder: Encoder | None = None,
 ) -> bytes:
     """Encode frames that arrive in chunks, in order. Each chunk is encoded before the next one is requested.
@@ -61,7 +61,7 @@ def encode_chunks(
         path = Path(folder) / "video.mp4"
         target = Target(str(path), {"movflags": "+faststart"}, width, height, exact_rate(frame_rate))
         with encoder.open(target) as (container, stream):
-            track = None if sound is None else _AudioTrack(container, sound)
+            track = None if audio is None else _AudioTrack(container, audio)
             count = 0
             for chunk in chunks:
                 for frame in threads.map(as_yuv, chunk[0].numpy()):
@@ -75,13 +75,13 @@ def encode_chunks(
         return path.read_bytes()
 
 
-def write_planes(frames: Iterator[Sequence[np.ndarray]], file: Path, *, rate: Fraction, sound: Waveform | None) -> None:
+def write_planes(frames: Iterator[Sequence[np.ndarray]], file: Path, *, rate: Fraction, audio: Waveform | None) -> None:
     """Write an mp4 from frames that are already YUV 4:2:0 in BT.709. Each frame is given as its three planes."""
     first = next(frames)
     height, width = first[0].shape
     encoder = Encoder(Encoding())
     with encoder.open(Target(str(file), {"movflags": "+faststart"}, width, height, rate)) as (container, stream):
-        track = None if sound is None else _AudioTrack(container, sound)
+        track = None if audio is None else _AudioTrack(container, audio)
         for count, planes in enumerate(chain([first], frames), 1):
             frame = av.VideoFrame(width, height, "yuv420p")
             for target, plane in zip(frame.planes, planes, strict=True):

@@ -37,14 +37,14 @@ def encode_fragment(
     number: int,
     start: int,
     is_last: bool,
-    sound: Waveform | None,
+    audio: Waveform | None,
     audio_start: float,
     encoder: Encoder,
 ) -> bytes:
     """Encode a span of frames, and return an mp4 header followed by the fragment with the index `number`.
 
     `chunks` yields the span's frames, a few at a time. `start` is the index of the span's first frame in the whole video.
-    `is_last` says that the span ends the video. `sound` begins at second `audio_start` of the whole video.
+    `is_last` says that the span ends the video. `audio` begins at second `audio_start` of the whole video.
     """
     file = io.BytesIO()
     rate = exact_rate(frame_rate)
@@ -53,7 +53,7 @@ def encode_fragment(
     threads = threads_for(height=height, width=width)
     muxing = {**MUXER_OPTIONS, "fragment_index": str(number + 1)}  # mp4 counts fragments from 1
     with encoder.open(Target(file, muxing, width, height, rate, is_fragment=True)) as (container, stream):
-        track = None if sound is None else container.add_stream("aac", rate=sound.sample_rate, options={"b": AUDIO_BITS_PER_SECOND})
+        track = None if audio is None else container.add_stream("aac", rate=audio.sample_rate, options={"b": AUDIO_BITS_PER_SECOND})
         packets: list[Any] = []
         for chunk in chunks:
             for frame in threads.map(as_yuv, chunk[0].numpy()):
@@ -64,14 +64,14 @@ def encode_fragment(
         packets += encoder.encode(stream, None)
         for packet in packets:
             packet.duration = 1
-        if track is not None and sound is not None:
+        if track is not None and audio is not None:
             # The fragment's audio is a range of AAC packets that lags `AUDIO_LAG_SECONDS` behind its frames. The last
             # fragment has all the rest.
-            per_second = sound.sample_rate / PACKET_SAMPLES
+            per_second = audio.sample_rate / PACKET_SAMPLES
             first_packet, end_packet = (max(floor((frame / rate - AUDIO_LAG_SECONDS) * per_second), 0) for frame in (start, end))
             if is_last:
                 end_packet = ceil(end / rate * per_second)
-            packets += _audio_packets(track, sound, range(first_packet, end_packet), begin=audio_start)
+            packets += _audio_packets(track, audio, range(first_packet, end_packet), begin=audio_start)
         container.mux(packets)
     return file.getvalue()
 

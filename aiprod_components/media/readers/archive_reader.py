@@ -1,4 +1,4 @@
-"""Decode a long video in one pass, so that it can be split into clips.
+"""Decode a long local video (an "archive") in one pass, so that it can be split into clips.
 
 The reader yields deinterlaced BT.709 frames, audio, and notices of where the file is damaged. Timestamps count from
 the start of the file, and never decrease. This code runs in the sandbox, the child process that decodes untrusted files.
@@ -29,7 +29,7 @@ from aiprod_components.media.readers.film_formats import FILM_AUDIO_CODECS
 from aiprod_components.media.readers.film_reader import open_film
 from aiprod_components.media.readers.frame_picker import as_image
 from aiprod_components.media.readers.video_probe import check_not_truncated, damaged_file_error, decoder_of, display_matrix
-from aiprod_components.media.sandbox.image_tasks import Answer
+from aiprod_components.media.sandbox.image_tasks import SandboxMessage
 
 JUMP_SECONDS = 0.5  # seconds; timestamps that jump back by more than this mark where two recordings were joined
 DEFAULT_FRAME_RATE = 25  # frames a second, assumed if the file states no rate
@@ -39,14 +39,14 @@ class TimedFrame(NamedTuple):
     """A decoded video frame, and its timestamp in seconds."""
 
     frame: VideoFrame
-    at: float
+    timestamp: float
 
 
 class TimedAudio(NamedTuple):
     """A decoded audio frame, and its timestamp in seconds."""
 
     frame: AudioFrame
-    at: float
+    timestamp: float
 
 
 class DamageReport(NamedTuple):
@@ -56,11 +56,11 @@ class DamageReport(NamedTuple):
     reason: str
 
 
-def read_archive(descriptor: int, *, field: str, side: int) -> Iterator[Answer | TimedAudio]:
+def decode_long_video(descriptor: int, *, field: str, max_short_side: int) -> Iterator[SandboxMessage | TimedAudio]:
     """Yield the properties of the video in the open file `descriptor`, then its frames, audio and damage, then an end marker.
 
-    An `Answer` is a message to the parent process: a JSON header and raw bytes, which are empty except for a frame.
-    Everything comes in file order. Frames are shrunk to a shorter side of at most `side` pixels, and are not rotated.
+    A `SandboxMessage` goes to the parent process: a JSON header and raw bytes, which are empty except for a frame.
+    Everything comes in file order. Frames are shrunk to a shorter side of at most `max_short_side` pixels, and are not rotated.
     `field` names the file in errors. Raises InvalidMediaError if no frame can be decoded.
     """
     with open_film(descriptor, field=field, with_audio=True) as (container, stream):
@@ -72,12 +72,12 @@ def read_archive(descriptor: int, *, field: str, side: int) -> Iterator[Answer |
                 yield {"trouble": event.track, "reason": event.reason}, b""
             else:
                 if converter is None:
-                    converter = _Converter(event.frame, stream, side=side)
+                    converter = _Converter(event.frame, stream, max_short_side=max_short_side)
                     tick = float(stream.time_base or 0)
                     rate = float(stream.average_rate or 0)
                     yield {"size": converter.size, "matrix": display_matrix(event.frame), "tick": tick, "stated_rate": rate}, b""
                 planes = converter.convert(event.frame).planes
-                yield {"shown": event.at, "strides": [plane.line_size for plane in planes]}, b"".join(map(memoryview, planes))
+                yield {"shown": event.timestamp, "strides": [plane.line_size for plane in planes]}, b"".join(map(memoryview, planes))
         if converter is None:
             raise damaged_file_error(field, "no frame of it can be decoded")
         yield {"end": True}, b""
@@ -232,7 +232,7 @@ class _Deinterlacer:
     def push(self, shown: TimedFrame | None) -> Iterator[TimedFrame]:
         """Yield the frames that are ready; after None, all the rest."""
         if shown is not None:
-            self._times.append(shown.at)
+            self._times.append(shown.timestamp)
         self._graph.push(None if shown is None else shown.frame)
         while self._times:
             try:
@@ -249,9 +249,9 @@ def _shape_of(frame: VideoFrame) -> tuple[int, int, str]:
 class _Converter:
     """Brings frames to the even `size` of the first one, with square pixels, as 8-bit BT.709 in 4:2:0."""
 
-    def __init__(self, first: VideoFrame, stream: VideoStream, *, side: int) -> None:
+    def __init__(self, first: VideoFrame, stream: VideoStream, *, max_short_side: int) -> None:
         sides = (first.width * float(stream.sample_aspect_ratio or 1), first.height)
-        scale = min(side / min(sides), 1.0)
+        scale = min(max_short_side / min(sides), 1.0)
         width, height = (max(round(length * scale / 2), 1) * 2 for length in sides)
         self.size = (width, height)
         self._reformatter = VideoReformatter()

@@ -46,12 +46,12 @@ def _largest_change(transform: ImageCms.ImageCmsTransform) -> int:
     return max(high for _, high in ImageChops.difference(TEST_COLOURS, changed).getextrema())  # type: ignore[misc]
 
 
-def make_profile(primaries: Primaries, light_of: Callable[[float], float]) -> bytes:
+def make_profile(primaries: Primaries, tone_curve: Callable[[float], float]) -> bytes:
     """Return an RGB profile in the format ICC.1:2001-04.
 
-    `light_of` is the tone curve of all three channels. It maps a stored value to linear light, both from 0 to 1.
+    `tone_curve` applies to all three channels. It maps a stored value to linear light, both from 0 to 1.
     """
-    levels = [round(65_535 * min(light_of(point / (CURVE_POINTS - 1)), 1.0)) for point in range(CURVE_POINTS)]
+    levels = [round(65_535 * min(tone_curve(point / (CURVE_POINTS - 1)), 1.0)) for point in range(CURVE_POINTS)]
     curve = struct.pack(f">4sII{CURVE_POINTS}H", b"curv", 0, CURVE_POINTS, *levels)
     tags = {b"wtpt": _xyz(D50)}
     for name, primary in zip((b"r", b"g", b"b"), primaries, strict=True):

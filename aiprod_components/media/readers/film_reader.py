@@ -38,7 +38,7 @@ from aiprod_components.media.readers.video_probe import (
     reader_of,
     shown_size,
 )
-from aiprod_components.media.sandbox.image_tasks import Answer
+from aiprod_components.media.sandbox.image_tasks import SandboxMessage
 
 BUFFER_BYTES = 1 << 20  # bytes of the read buffer
 SEEK_MARGIN_SECONDS = 2  # seek this many seconds too early, since frames right after a keyframe may depend on frames before it
@@ -49,11 +49,11 @@ SEEK_MARGIN_SECONDS = 2  # seek this many seconds too early, since frames right 
 MOVIE_HEADERS = {b"\0": (struct.Struct(">12xII"), 2**32 - 1), b"\1": (struct.Struct(">20xIQ"), 2**64 - 1)}
 
 
-def scan_video_file(descriptor: int, *, field: str, side: int) -> Iterator[Answer]:
+def scan_video_file(descriptor: int, *, field: str, thumbnail_side: int) -> Iterator[SandboxMessage]:
     """Decode every frame once, and yield pairs of a dict and bytes.
 
     1. The first pair has the file's properties.
-    2. Each frame gives a pair with its time and its thumbnail. A thumbnail's longer side has `side` pixels.
+    2. Each frame gives a pair with its time and its thumbnail. A thumbnail's longer side has `thumbnail_side` pixels.
     3. The last pair has the time at which the video ends. If the file's header states a wrong duration, that duration
        is under "misstated".
 
@@ -79,7 +79,7 @@ def scan_video_file(descriptor: int, *, field: str, side: int) -> Iterator[Answe
                 if frame.pts is None or not frame.time_base:
                     continue
                 if thumbnail_size == (0, 0):
-                    properties = _properties_of(container, stream, frame, side=side)
+                    properties = _properties_of(container, stream, frame, thumbnail_side=thumbnail_side)
                     thumbnail_size = properties["small"]  # the thumbnails' (width, height)
                     yield properties, b""
                 video_end = (frame.pts + (frame.duration or 0)) * frame.time_base
@@ -169,10 +169,10 @@ def _stated_seconds(container: InputContainer, descriptor: int) -> float:
     return ticks / rate if rate and ticks != unknown else 0.0
 
 
-def _properties_of(container: InputContainer, stream: VideoStream, frame: VideoFrame, *, side: int) -> dict[str, Any]:
+def _properties_of(container: InputContainer, stream: VideoStream, frame: VideoFrame, *, thumbnail_side: int) -> dict[str, Any]:
     """Return the size as it is shown, that of the small images, and what else is of interest."""
     width, height = shown_size(frame, stream)
-    scale = side / max(width, height)
+    scale = thumbnail_side / max(width, height)
     return {
         "width": width,
         "height": height,

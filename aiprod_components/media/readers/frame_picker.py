@@ -31,21 +31,21 @@ ResizeFrame = Callable[[VideoFrame, tuple[int, int], float], Image.Image]
 SKIPPED = Image.new("RGB", (0, 0))  # an empty image, yielded in place of a frame that the caller does not need
 
 
-def fit_frame(frame: VideoFrame, size: tuple[int, int], stretch: float) -> Image.Image:
+def fit_frame(frame: VideoFrame, size: tuple[int, int], pixel_aspect: float) -> Image.Image:
     """Convert a frame to sRGB of `size`, rotated and mirrored as the video's metadata (its display matrix) says.
 
-    `stretch` is the frame's pixel aspect ratio: 1 for square pixels.
+    `pixel_aspect` is the frame's pixel aspect ratio: 1 for square pixels.
     Resizing comes first, since fewer pixels are quicker to convert and rotate.
     """
     width, height = reversed(size) if is_rotated_sideways(frame) else size
-    image = fit_image(as_image(frame), height=height, width=width, stretch=stretch)
+    image = fit_image(as_image(frame), height=height, width=width, pixel_aspect=pixel_aspect)
     return turn_upright(apply_colour_tags(image, frame), frame)
 
 
-def fit_mask_frame(frame: VideoFrame, size: tuple[int, int], stretch: float) -> Image.Image:
+def fit_mask_frame(frame: VideoFrame, size: tuple[int, int], pixel_aspect: float) -> Image.Image:
     """Resize and rotate a frame of a mask video. The arguments are the same as for `fit_frame`."""
     width, height = reversed(size) if is_rotated_sideways(frame) else size
-    return turn_upright(fit_mask(_with_alpha(frame), height=height, width=width, stretch=stretch), frame)
+    return turn_upright(fit_mask(_with_alpha(frame), height=height, width=width, pixel_aspect=pixel_aspect), frame)
 
 
 def pick_frames(
@@ -75,11 +75,11 @@ def pick_nearest(
     fit: ResizeFrame = fit_frame,
 ) -> PickedFrames:
     """Do what `pick_frames` does with decoded frames."""
-    stretch = float(stream.sample_aspect_ratio or 1)
+    pixel_aspect = float(stream.sample_aspect_ratio or 1)
     done = 0
     for frame, times in _nearest_frames(frames, field=field, num_frames=num_frames, period=period):
         done += times
-        yield (fit(frame, size, stretch) if done > start else SKIPPED), times
+        yield (fit(frame, size, pixel_aspect) if done > start else SKIPPED), times
 
 
 def _nearest_frames(frames: Iterator[VideoFrame], *, field: str, num_frames: int, period: Fraction) -> Iterator[tuple[VideoFrame, int]]:

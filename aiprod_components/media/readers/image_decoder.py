@@ -25,7 +25,7 @@ from PIL import (
 from aiprod_components.errors import InvalidMediaError, UndecodableError
 from aiprod_components.media.readers.colour_profiles import to_srgb
 from aiprod_components.media.readers.image_metadata import Metadata, orientation_of, split_metadata
-from aiprod_components.media.readers.jpeg_segments import JPEG_START, count_scans, with_endings
+from aiprod_components.media.readers.jpeg_segments import JPEG_START, complete_jpeg, count_scans
 
 FORMATS = ("PNG", "JPEG", "WEBP", "AVIF", "HEIF", "GIF")
 # The largest accepted image, in pixels per side and in total: a phone's 64-megapixel photo or panorama.
@@ -106,7 +106,7 @@ def _decode_upright(data: bytes, *, field: str, max_pixels: int) -> tuple[Image.
     is_jpeg = bare.startswith(JPEG_START)
     if is_jpeg and (count := count_scans(bare)) > MAX_SCANS:
         raise InvalidMediaError.about(field, f"must have at most {MAX_SCANS} scans, got {count}", hint="save it again as PNG or JPEG")
-    image, *others = (_load(file, field=field, max_pixels=max_pixels) for file in (with_endings(bare) if is_jpeg else [bare]))
+    image, *others = (_load(file, field=field, max_pixels=max_pixels) for file in (complete_jpeg(bare) if is_jpeg else [bare]))
     if any(other.tobytes() != image.tobytes() for other in others):
         raise ValueError("it ends before its last pixels")
     exif = metadata.exif or image.info.get("exif", b"")  # Pillow states the orientation of an AVIF so
@@ -148,18 +148,18 @@ def _refusing_damage(field: str) -> Iterator[None]:
         raise UndecodableError.about(field, f"is a damaged image ({error})", hint="save it again as PNG or JPEG") from error
 
 
-def fit_image(image: Image.Image, *, height: int, width: int, stretch: float = 1.0) -> Image.Image:
-    """Crop an image or a frame of a video to its middle and resize it. `stretch`: how much wider than high its pixels are.
+def fit_image(image: Image.Image, *, height: int, width: int, pixel_aspect: float = 1.0) -> Image.Image:
+    """Crop an image or a frame of a video to its middle and resize it. `pixel_aspect`: how much wider than high its pixels are.
 
     All uploads are resized alike: bilinear, antialiased when they shrink, which is how LTX-2's own pipelines prepare them.
     """
-    box = _middle(image, ratio=width / height / stretch)
+    box = _middle(image, ratio=width / height / pixel_aspect)
     return image.resize((width, height), Image.Resampling.BILINEAR, box=box)
 
 
-def fit_mask(image: Image.Image, *, height: int, width: int, stretch: float = 1.0) -> Image.Image:
+def fit_mask(image: Image.Image, *, height: int, width: int, pixel_aspect: float = 1.0) -> Image.Image:
     """Crop and resize like `fit_image`, but mix no pixels. Returns mode LA: the brightest channel as it is stored, and alpha."""
-    small = image.resize((width, height), Image.Resampling.NEAREST, box=_middle(image, ratio=width / height / stretch))
+    small = image.resize((width, height), Image.Resampling.NEAREST, box=_middle(image, ratio=width / height / pixel_aspect))
     if small.mode.startswith("I"):  # 16 bits, rounded up: 1 must not become 0
         return small.convert("I").point(lambda level: level * (1 / 257) + 0.998).convert("L").convert("LA")
     red, green, blue, alpha = small.convert("RGBA").split()

@@ -20,7 +20,7 @@ PROGRESSIVE = (0xC2, 0xCA)  # the same for a progressive JPEG
 COEFFICIENTS = 64  # DCT coefficients per block
 RESTARTS = 8  # the number of different restart markers
 PREALLOCATED_ZEROS = bytes(64)  # a file that ends in these zeros is taken to be preallocated, but not fully written
-# Two different strings of arbitrary bytes. All bytes are below 251, so they contain no marker. `with_endings` appends
+# Two different strings of arbitrary bytes. All bytes are below 251, so they contain no marker. `complete_jpeg` appends
 # each to a copy of a file without an end marker. If the two copies decode to different images, pixels are missing.
 FILLERS = tuple(bytes((step * index + start) % 251 for index in range(256)) for step, start in ((37, 5), (101, 203)))
 
@@ -51,7 +51,7 @@ def count_scans(data: bytes) -> int:
     return sum(segment.marker == SCAN for segment in walk_segments(data))
 
 
-def with_endings(data: bytes) -> list[bytes]:
+def complete_jpeg(data: bytes) -> list[bytes]:
     """Return the files to decode: a complete file as it is, or two differently padded copies if the end marker is missing.
 
     A decoder invents the pixels that are missing before an end marker. So no pixels are missing only if both copies

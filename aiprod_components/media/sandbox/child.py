@@ -13,7 +13,7 @@ from typing import Any
 from aiprod_components.errors import InvalidMediaError, UndecodableError
 from aiprod_components.media.readers.image_decoder import load_heic
 from aiprod_components.media.sandbox.confinement import confine
-from aiprod_components.media.sandbox.image_tasks import Answer, ImageReaders, Upload
+from aiprod_components.media.sandbox.image_tasks import ImageReaders, SandboxMessage, Upload
 from aiprod_components.media.sandbox.messages import MAX_ERROR, receive, send
 
 
@@ -49,7 +49,7 @@ def _all_readers() -> ImageReaders:
     return Readers()
 
 
-def _answers(read: Callable[..., Iterator[Answer]], upload: Upload, arguments: dict[str, Any]) -> Iterator[Answer]:
+def _answers(read: Callable[..., Iterator[SandboxMessage]], upload: Upload, arguments: dict[str, Any]) -> Iterator[SandboxMessage]:
     """Yield a reader's answers. If the reader raises an error, yield an answer that describes the error."""
     try:
         yield from read(upload, **arguments)
@@ -62,7 +62,7 @@ def _answers(read: Callable[..., Iterator[Answer]], upload: Upload, arguments: d
         yield {"crash": _describe(error)[:MAX_ERROR]}, b""
 
 
-def _outcome(answers: Iterator[Answer]) -> Answer:
+def _outcome(answers: Iterator[SandboxMessage]) -> SandboxMessage:
     """Return the last answer, without its payload."""
     *_, last = (header for header, _ in answers)
     return last, b""

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from aiprod_components.media.readers.image_decoder import MAX_PIXELS_TOGETHER, decode_image, decode_mask, fit_image, is_animated
 
-Answer = tuple[dict[str, Any], bytes]  # one message to the parent: a header that is sent as JSON, and raw bytes such as pixels
+SandboxMessage = tuple[dict[str, Any], bytes]  # one message to the parent: a header that is sent as JSON, and raw bytes such as pixels
 
 
 class Upload(NamedTuple):  # not a dataclass: importing `dataclasses` would take a third of the child's startup time
@@ -28,21 +28,21 @@ class ImageReaders:
     def __init__(self) -> None:
         self._pixels = 0  # total pixels of the images checked so far
 
-    def check_image(self, upload: Upload) -> Iterator[Answer]:
+    def check_image(self, upload: Upload) -> Iterator[SandboxMessage]:
         """Decode an image, and report its size. All images that this child checks share one limit on their pixels."""
         image = decode_image(upload.data, field=upload.field, max_pixels=MAX_PIXELS_TOGETHER - self._pixels)
         self._pixels += image.width * image.height
         yield {"width": image.width, "height": image.height, "is_animated": is_animated(upload.data)}, b""
 
-    def read_image(self, upload: Upload, *, height: int, width: int) -> Iterator[Answer]:
+    def read_image(self, upload: Upload, *, height: int, width: int) -> Iterator[SandboxMessage]:
         image = decode_image(upload.data, field=upload.field)
         yield {}, fit_image(image, height=height, width=width).tobytes()
 
-    def read_mask(self, upload: Upload, *, height: int, width: int) -> Iterator[Answer]:
+    def read_mask(self, upload: Upload, *, height: int, width: int) -> Iterator[SandboxMessage]:
         mask, has_more_frames = decode_mask(upload.data, field=upload.field, height=height, width=width)
         yield {"is_animated": has_more_frames}, mask.tobytes()
 
-    def scan_image(self, upload: Upload, *, descriptor: int, side: int) -> Iterator[Answer]:
+    def scan_image(self, upload: Upload, *, descriptor: int, side: int) -> Iterator[SandboxMessage]:
         """Report an image's properties and a thumbnail, in the format that `scan_film` in `video_tasks.py` uses for a video.
 
         The image is read from the open file `descriptor`. `side` is the thumbnail's max width and height.
@@ -55,6 +55,6 @@ class ImageReaders:
         yield {"at": 0.0}, image.tobytes()  # the only frame, with its time in seconds
         yield {"end": 0.0}, b""  # the time at which the "video" ends
 
-    def read_whole_image(self, upload: Upload) -> Iterator[Answer]:
+    def read_whole_image(self, upload: Upload) -> Iterator[SandboxMessage]:
         image = decode_image(upload.data, field=upload.field)
         yield {"height": image.height, "width": image.width}, image.tobytes()

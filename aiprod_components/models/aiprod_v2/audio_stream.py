@@ -32,18 +32,18 @@ HALF_PERIOD_SECONDS = 0.25  # half the period of the slowest of these sinusoids;
 
 
 class Velocities(NamedTuple):
-    """The predicted velocities of the video (`pictures`: G tokens of C channels) and of the audio (`sound`: L latents of A channels)."""
+    """The predicted velocities of the video (G tokens of C channels) and of the audio (L latents of A channels)."""
 
-    pictures: Float[Tensor, "B G C"]
-    sound: Float[Tensor, "B L A"]
+    video: Float[Tensor, "B G C"]
+    audio: Float[Tensor, "B L A"]
 
 
 class TimeAlignment(NamedTuple):
     """Aligns the two streams in time. L is the number of audio latents, and T the number of latent frames."""
 
-    frames: Int[Tensor, " L"]  # for each audio latent, the index of the nearest latent frame
-    distance: Float[Tensor, "L F"]  # its time offset from that frame, as F values: a cosine and a sine for each sinusoid
-    sounds: Int[Tensor, " T"]  # for each latent frame, the index of the nearest audio latent
+    nearest_frames: Int[Tensor, " L"]  # for each audio latent, the index of the nearest latent frame
+    offset_embedding: Float[Tensor, "L F"]  # its time offset from that frame, as F values: a cosine and a sine for each sinusoid
+    nearest_audio: Int[Tensor, " T"]  # for each latent frame, the index of the nearest audio latent
 
     @classmethod
     def of(cls, tokens: Tokens, audio: Tokens) -> "TimeAlignment":
@@ -83,8 +83,8 @@ class VideoToAudioBridge(nn.Module):
         t, h, w = grid
         cells = rearrange(self.cells(plain_norm(x[:, : t * h * w])), "b (t h w) c -> (b t) c h w", t=t, h=h, w=w)
         raster = rearrange(F.adaptive_avg_pool2d(cells, POOLED_SIDE), "(b t) c h w -> b (c h w) t", t=t)
-        seen = F.gelu(self.frames(raster)).transpose(1, 2)[:, alignment.frames]
-        return self.out(F.gelu(self.moment(torch.cat([seen, alignment.distance.expand(len(x), -1, -1)], dim=-1))))
+        seen = F.gelu(self.frames(raster)).transpose(1, 2)[:, alignment.nearest_frames]
+        return self.out(F.gelu(self.moment(torch.cat([seen, alignment.offset_embedding.expand(len(x), -1, -1)], dim=-1))))
 
 
 class AudioToVideoBridge(nn.Module):
@@ -105,7 +105,7 @@ class AudioToVideoBridge(nn.Module):
     ) -> Float[Tensor, "B N V"]:
         """Return the update for `count` tokens; those after the grid's get none."""
         t, h, w = grid
-        heard = self.out(F.gelu(self.sounds(plain_norm(s).transpose(1, 2))).transpose(1, 2))[:, alignment.sounds]
+        heard = self.out(F.gelu(self.sounds(plain_norm(s).transpose(1, 2))).transpose(1, 2))[:, alignment.nearest_audio]
         return F.pad(heard.repeat_interleave(h * w, dim=1), (0, 0, 0, count - t * h * w))
 
 

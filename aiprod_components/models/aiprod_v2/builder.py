@@ -14,7 +14,7 @@ from aiprod_components.models.aiprod_v2.text_encoder import TextEncoder
 from aiprod_components.models.aiprod_v2.upsampler import LatentUpsampler
 from aiprod_components.models.aiprod_v2.video_vae import VideoVAE
 from aiprod_components.models.aiprod_v2.vocoder import Vocoder
-from aiprod_components.models.checkpoint import Layers, load_model
+from aiprod_components.models.checkpoint import SelectLayers, load_model
 from aiprod_components.models.flow.raft import RAFT
 from aiprod_components.models.preview import LatentPreview
 from aiprod_components.models.reward import RewardHead
@@ -26,7 +26,7 @@ NETWORKS: dict[str, Any] = {
 }
 
 
-def load_network(config_class: Any, path: Path, *, bfloat16_layers: Layers | None = None) -> nn.Module:
+def load_network(config_class: Any, path: Path, *, bfloat16_layers: SelectLayers | None = None) -> nn.Module:
     """Load a trained network for inference. `path` is the weights file without its suffix `.safetensors`.
 
     The layers that `bfloat16_layers` selects are BF16, and all others are FP32.
@@ -49,7 +49,7 @@ def random_network(config: Any) -> nn.Module:
         return network
 
 
-def changeable_shapes(config: Any) -> dict[str, tuple[int, ...]]:
+def lora_target_shapes(config: Any) -> dict[str, tuple[int, ...]]:
     """Return the shapes of the weights that a LoRA can change, by module."""
     with torch.device("meta"):
         return weight_shapes(NETWORKS[config.network](config))

@@ -26,12 +26,12 @@ LOOP_REPEATS = 3
 
 
 @dataclass(frozen=True)
-class Answer:
+class Completion:
     """The text that the model wrote."""
 
     text: str
-    ended: bool  # the model finished the text itself; False if it was cut off, at the token limit or in a loop
-    loops: bool = False  # the text was cut off because the model repeated itself
+    is_finished: bool  # the model finished the text itself; False if it was cut off, at the token limit or in a loop
+    is_looping: bool = False  # the text was cut off because the model repeated itself
 
 
 class _Float32Products(TorchFunctionMode):
@@ -97,20 +97,20 @@ class LanguageModel:
         return None if context is None else max(context - tokens.shape[1], 0)
 
     @torch.inference_mode()
-    def answer(self, tokens: Int[Tensor, "1 S"], *, max_tokens: int, watch: Callable[[int], None]) -> Answer:
+    def answer(self, tokens: Int[Tensor, "1 S"], *, max_tokens: int, watch: Callable[[int], None]) -> Completion:
         """Generate greedily. `watch` is called with the number of tokens so far; what it raises stops the work."""
         from transformers import StoppingCriteriaList
 
         start = tokens.shape[1]
-        ended = False
-        loops = False
+        is_finished = False
+        is_looping = False
 
         def has_ended(ids: Int[Tensor, "1 L"], scores: object, **_: object) -> Bool[Tensor, "1"]:
-            nonlocal ended, loops
+            nonlocal is_finished, is_looping
             watch(ids.shape[1] - start)
-            ended = int(ids[0, -1]) in self._ends or (not self.chats and "\n" in self._decode(ids[0, start:]).lstrip())
-            loops = not ended and _is_looping(ids[0, start:])
-            return torch.tensor([ended or loops], device=ids.device)
+            is_finished = int(ids[0, -1]) in self._ends or (not self.chats and "\n" in self._decode(ids[0, start:]).lstrip())
+            is_looping = not is_finished and _is_looping(ids[0, start:])
+            return torch.tensor([is_finished or is_looping], device=ids.device)
 
         tokens = tokens.to(self._network.device)
         with _Float32Products() if emulates_bfloat16(tokens.device) else nullcontext(), attention_for_any_length(tokens.device):
@@ -121,7 +121,7 @@ class LanguageModel:
                 stopping_criteria=StoppingCriteriaList([has_ended]),  # type: ignore[list-item]
             )
         text = self._decode(ids[0, start:]).strip()
-        return Answer(text if self.chats else text.partition("\n")[0], ended, loops)
+        return Completion(text if self.chats else text.partition("\n")[0], is_finished, is_looping)
 
     def _decode(self, ids: Int[Tensor, "L"]) -> str:
         return self._tokenizer.decode(ids, skip_special_tokens=True)

@@ -15,7 +15,7 @@ class Section:
 
     heading: str  # begins the section in the prompt for the video model, such as "overall_soundscape:"
     label: str  # a shorter name, such as "Sounds", with which the language model must begin the section
-    request: str  # what the language model is asked to write in it
+    instruction: str  # what the language model is asked to write in it
 
 
 @dataclass(frozen=True)
@@ -30,7 +30,7 @@ class PromptForm:
         return any(section.heading.partition(":")[0] + ":" in prompt for section in self.sections)
 
     def make_instruction(self, prompt: str) -> str:
-        lines = "\n".join(f"{section.label}: {section.request}" for section in self.sections)
+        lines = "\n".join(f"{section.label}: {section.instruction}" for section in self.sections)
         return (
             "Expand the prompt of a short video with sound. Keep every thing, number, colour, place and movement that it names. "
             "Write in English, but leave spoken words and visible text in their language.\n\n"
@@ -48,8 +48,8 @@ class PromptForm:
         _, *pieces = re.split(rf"^[{re.escape(MARKUP)}]*({labels})[*_ ]*:", answer, flags=re.IGNORECASE | re.MULTILINE)
         written = {label.lower(): " ".join(text.split()).strip(MARKUP) for label, text in zip(pieces[::2], pieces[1::2], strict=True)}
         texts = [written.get(section.label.lower(), "") for section in self.sections]
-        # A section that only repeats our request counts as empty.
-        texts = ["" if text == section.request else text for text, section in zip(texts, self.sections, strict=True)]
+        # A section that only repeats our instruction counts as empty.
+        texts = ["" if text == section.instruction else text for text, section in zip(texts, self.sections, strict=True)]
         texts[0] = texts[0] if pieces else repair_answer(answer, prompt=prompt)
         if not texts[0]:
             return ""

@@ -19,7 +19,7 @@ MAX_COST = 1 / 3  # max estimated cost of a draft, as a fraction of the video's
 MAX_COST_WITH_UPLOADS = 0.3
 MIN_STEP_FRACTION = 1 / 5  # min fraction of the sampler steps that a draft runs, even if that exceeds its max cost
 # A plan may begin by generating an image as the video's first frame. The names of all those steps start with this text.
-FIRST_FRAME_STEP = "still"
+FIRST_FRAME_STEP_PREFIX = "still"
 
 
 def as_draft(plan: Plan, family: Family) -> Plan:
@@ -47,7 +47,7 @@ def sampled_step(plan: Plan) -> Step:
     In a draft's plan, the step's call may be a `Pause`: a sampling call that stops early.
     """
     return next(
-        step for step in plan.steps if not step.name.startswith(FIRST_FRAME_STEP) and isinstance(step.call, Denoise | Sample | Pause)
+        step for step in plan.steps if not step.name.startswith(FIRST_FRAME_STEP_PREFIX) and isinstance(step.call, Denoise | Sample | Pause)
     )
 
 

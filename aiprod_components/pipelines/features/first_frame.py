@@ -10,7 +10,7 @@ from aiprod_components.errors import InvalidRequestError, LoraChangingError
 from aiprod_components.families.base import NO_ACCELERATION, Family, listing_loras_once
 from aiprod_components.pipelines import default_pipeline, parse_request, request_classes
 from aiprod_components.pipelines.features.camera import cameras_of
-from aiprod_components.pipelines.features.drafts import FIRST_FRAME_STEP
+from aiprod_components.pipelines.features.drafts import FIRST_FRAME_STEP_PREFIX
 from aiprod_components.pipelines.request.field_types import FirstFrame
 from aiprod_components.pipelines.request.mixins import FromImage, Prompted, WithCamera, WithFormat
 from aiprod_components.pipelines.request.video_request import VideoRequest
@@ -50,7 +50,7 @@ def plan_video(request: VideoRequest, *, family: Family, families: Mapping[str, 
         # LoraChangingError means that a LoRA's file is still being copied. Keep that class, because jobs wait on this error.
         error_class = LoraChangingError if isinstance(error, LoraChangingError) else InvalidRequestError
         raise error_class(f"{FIELD} {name} cannot make the first frame: {error.message}", field=FIELD) from error
-    return begin_with(video_plan, image_plan, name=FIRST_FRAME_STEP, instead_of=PLACEHOLDER_IMAGE)
+    return begin_with(video_plan, image_plan, name=FIRST_FRAME_STEP_PREFIX, instead_of=PLACEHOLDER_IMAGE)
 
 
 def can_generate_images(family: Family) -> bool:

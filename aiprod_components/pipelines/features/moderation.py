@@ -23,7 +23,7 @@ def with_moderation_checks(plan: Plan, request: VideoRequest, *, of_text: bool, 
     With `of_text`, the prompts are checked. With `of_images`, the uploads and the generated frames are checked.
     A negative prompt is not checked, since it names what should not be shown.
 
-    `is_aside` marks a step that must run although the final video does not need its result. In `plan`, only the steps
+    `is_side_effect` marks a step that must run although the final video does not need its result. In `plan`, only the steps
     that encode the parts of a stream have this mark. The added checks get it too.
     """
     prompts = tuple(dict.fromkeys((*request.prompts, *plan.prompts))) if of_text else ()  # without duplicates
@@ -33,13 +33,13 @@ def with_moderation_checks(plan: Plan, request: VideoRequest, *, of_text: bool, 
     for step in plan.steps:
         steps.append(step)
         # Check the frames that clients see: the parts of a stream, and the final video.
-        # `has_images` is false if the request makes only audio.
-        if of_images and request.has_images and (step.is_aside or step.name == plan.output):
-            check_name = f"check_{step.name}" if step.is_aside else VIDEO_CHECK
+        # `has_frames` is false if the request makes only audio.
+        if of_images and request.has_frames and (step.is_side_effect or step.name == plan.output):
+            check_name = f"check_{step.name}" if step.is_side_effect else VIDEO_CHECK
             raw = npy_shape(step.call)
             check = CheckFrames(Ref(step.name), npy_frame_rate=None if raw is None else raw.frame_rate)
-            steps.append(Step(check_name, check, is_aside=True))
+            steps.append(Step(check_name, check, is_side_effect=True))
     if prompts or uploads:
-        request_check = Step(REQUEST_CHECK, CheckRequest(prompts, uploads, request.video.seconds), is_aside=True)
+        request_check = Step(REQUEST_CHECK, CheckRequest(prompts, uploads, request.video.seconds), is_side_effect=True)
         steps = [request_check, *(replace(step, after=(REQUEST_CHECK,)) for step in steps)]
     return replace(plan, steps=tuple(steps))

@@ -16,16 +16,16 @@ from aiprod_components.calls.plugin_stages import RunPluginStage
 from aiprod_components.declarations import FRAMES, LATENTS, Stage
 from aiprod_components.errors import InvalidRequestError, PluginError
 from aiprod_components.plan import Call, Plan, Ref, Step, steps_needed
-from aiprod_components.plugins import blaming
+from aiprod_components.plugins import wrap_plugin_errors
 from aiprod_components.values import NPY, Loss, VideoShape, check_npy_size
 
 MAX_RAW_BYTES = 4_000_000_000  # max size of the raw frames that pass between two stages, through the object store
-MAX_SIDE = 8192  # of a frame that the encoders take
+MAX_SIDE = 8192  # max width or height of a frame that the video encoders accept
 
 
 @dataclass(frozen=True)
 class StageUse:
-    """A plugin's stage, with what it learns of one request."""
+    """A plugin's stage, with its inputs from one request: the plugin's request fields, the prompt and the seed."""
 
     plugin: str
     stage: Stage
@@ -39,13 +39,13 @@ class StageUse:
 
     @property
     def is_wanted(self) -> bool:
-        with blaming(f"`when` of {self.title}"):
+        with wrap_plugin_errors(f"`when` of {self.title}"):
             return bool(self.stage.when(self.fields))
 
     def call(self, source: Ref[Any], given: VideoShape) -> RunPluginStage:
         """Return the call that changes `source`, a video of the shape `given`."""
         stage = self.stage
-        with blaming(f"`shape` of {self.title}"):
+        with wrap_plugin_errors(f"`shape` of {self.title}"):
             video = stage.shape(given, self.fields)
             counts = (video.num_frames, video.height, video.width)
             is_valid = all(isinstance(count, int) and count > 0 for count in counts) and video.frame_rate > 0
@@ -67,7 +67,7 @@ def with_stage(plan: Plan, use: StageUse) -> Plan:
 
     call = last.call
     if use.stage.takes == LATENTS:
-        if not isinstance(call, DecodeVideo) or isinstance(call, WriteFrames) or last.other is not None:
+        if not isinstance(call, DecodeVideo) or isinstance(call, WriteFrames) or last.other_family is not None:
             raise _unsuited(use, plan)
         calls = {step.name: step.call for step in earlier}
         clips = cast("tuple[Ref[Any], ...]", call.clips)

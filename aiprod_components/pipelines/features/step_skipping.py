@@ -17,7 +17,7 @@ from aiprod_components.plan import Call, Plan, parts_of
 
 # The samplers that allow skipping. They evaluate the network once per step, and they add no new noise. New noise would
 # invalidate the stored residual. None means that the call uses the model's default sampler.
-SAMPLERS = (None, "unipc", "euler", "dpmpp_2m", "gradient_estimation")
+SKIPPING_SAMPLERS = (None, "unipc", "euler", "dpmpp_2m", "gradient_estimation")
 
 
 def with_skips(plan: Plan, family: Family) -> Plan:
@@ -73,7 +73,7 @@ def skipping_error(call: Denoise | Sample, family: Family) -> str | None:
     if getattr(family.options, "cache", 0):
         return f"{family.name} is served with the option cache, which skips blocks of every request by its own rule"
     sampler = call.schedule.sampler if isinstance(call, Sample) else call.sampling.sampler
-    return None if sampler in SAMPLERS else f"sampler {sampler} needs all of its passes"
+    return None if sampler in SKIPPING_SAMPLERS else f"sampler {sampler} needs all of its passes"
 
 
 def warn_of_acceleration(plan: Plan, family: Family) -> list[str]:
@@ -82,7 +82,7 @@ def warn_of_acceleration(plan: Plan, family: Family) -> list[str]:
     has_skips = any(isinstance(part, Skips) for call in calls for part in parts_of(call))  # a draft may end before the first
     if has_skips or any(call.left_out for call in calls):
         return []
-    own = (part for step in plan.steps if step.other is None for part in parts_of(step.call))
+    own = (part for step in plan.steps if step.other_family is None for part in parts_of(step.call))
     sampled = next((part for part in own if isinstance(part, Denoise | Sample)), None)
     reason = f"pipeline {plan.pipeline} has no work that could be left out" if sampled is None else _why_exact(sampled, family)
     if family.tiny_decoder is None and (latents := family.tiny_decoder_format) is not None and isinstance(calls[-1], DecodeVideo):

@@ -21,7 +21,7 @@ def with_stream_parts(plan: Plan) -> Plan:
     """
     calls = {step.name: step.call for step in plan.steps}
     video = calls[plan.output]
-    if not isinstance(video, DecodeVideo) or len(video.clips) == 1 or video.container == NPY or plan.steps[-1].other is not None:
+    if not isinstance(video, DecodeVideo) or len(video.clips) == 1 or video.container == NPY or plan.steps[-1].other_family is not None:
         return plan
     # The call that makes the whole video's audio, if a step of the plan makes it.
     whole_audio = calls[video.sound.step] if isinstance(video.sound, Ref) else None
@@ -61,7 +61,7 @@ def with_stream_parts(plan: Plan) -> Plan:
             audio_start=audio_start,
             is_last=clip == video.clips[-1],
         )
-        steps.append(Step(name, part, is_aside=True))
+        steps.append(Step(name, part, is_side_effect=True))
         start_frames.append(start_frames[number] + shape.num_frames - video.overlap)
-    # A plan's output is its last step without `is_aside`, so the video goes last.
+    # A plan's output is its last step without `is_side_effect`, so the video goes last.
     return replace(plan, steps=tuple(sorted(steps, key=lambda step: step.name == plan.output)))

@@ -28,7 +28,7 @@ def extend_request(request: VideoRequest, *, prompt: str, num_frames: int, famil
     Raises InvalidRequestError if the rounding leaves no frames, if the video would be too long, or for an invalid
     prompt.
     """
-    if not request.has_images:  # the result has no frames, only audio
+    if not request.has_frames:  # the result is only audio
         raise InvalidRequestError("extends: an audio file cannot be extended; ask for a longer one with the same seed", field="extends")
     if not isinstance(request, Chunked):
         raise InvalidRequestError(f"extends: a video of {request.pipeline} cannot be extended; ask for a longer one", field="extends")

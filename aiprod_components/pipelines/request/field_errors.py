@@ -12,7 +12,7 @@ from aiprod_components.errors import InvalidRequestError, Subcode, shown
 
 # Maps each of our fields to the names that other servers and libraries use for it. An unknown field with such a name
 # gets our field as a suggestion. Each value is a list of names, separated by spaces.
-OTHER_NAMES: dict[str, str] = {
+FIELD_SYNONYMS: dict[str, str] = {
     "prompt": "text description caption input_text",
     "negative_prompt": "negative neg_prompt uncond_prompt",
     "num_inference_steps": "steps num_steps inference_steps sampling_steps sample_steps",
@@ -109,5 +109,5 @@ def near_fields(name: str, known: list[str]) -> str:
     seconds`.
     """
     plain = re.sub(r"(?<=[a-z])(?=[A-Z])|[^A-Za-z0-9]+", "_", name).lower()  # negativePrompt, negative-prompt
-    meant = next((field for field, others in OTHER_NAMES.items() if plain in others.split() and field in known), None)
+    meant = next((field for field, others in FIELD_SYNONYMS.items() if plain in others.split() and field in known), None)
     return meant or (plain if plain in known else "") or " or ".join(get_close_matches(plain, known, n=3, cutoff=0.7))

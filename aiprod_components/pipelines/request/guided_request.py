@@ -15,7 +15,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.pipelines.request.field_types import AudioGuidance, OneOf, ProjectedGuidance, SkipGuidance
 from aiprod_components.pipelines.request.mixins import Chunked, Prompted
 from aiprod_components.pipelines.request.video_request import check_interval, check_steps, check_text, warn_of_untrained_levels
-from aiprod_components.plugins import blaming
+from aiprod_components.plugins import wrap_plugin_errors
 from aiprod_components.plugins.entry_points import load_plugin
 from aiprod_components.values import VideoShape
 
@@ -28,7 +28,7 @@ def noise_levels(scheduler: str, steps: int, *, shift: float, family: Family) ->
     if (plugin := family.plugins.owner_of("scheduler", scheduler)) is None:
         return SCHEDULERS[scheduler](steps, shift=shift)
     title = f"scheduler {scheduler} of plugin {plugin}"
-    with blaming(title):
+    with wrap_plugin_errors(title):
         sigmas = tuple(map(float, load_code(load_plugin(plugin).schedulers[scheduler])(steps, shift=shift)))
     try:
         if len(sigmas) != steps + 1:

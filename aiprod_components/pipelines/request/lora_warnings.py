@@ -9,8 +9,8 @@ from aiprod_components.lora.names import look_like_a_pair
 from aiprod_components.values import Loss
 
 
-def warn_of_loras(names: Sequence[str], family: Family, *, refines: bool) -> Iterator[str]:
-    """Yield the warnings about the LoRAs with these names. `refines` says whether the pipeline has a stage 2."""
+def warn_of_loras(names: Sequence[str], family: Family, *, has_stage_2: bool) -> Iterator[str]:
+    """Yield the warnings about the LoRAs with these names. `has_stage_2` says whether the pipeline runs the refiner."""
     loras = {name: family.lora(name) for name in names}
     for name, lora in loras.items():
         # A LoRA that the server was started with hides a LoRA of the same name that was trained on the server.
@@ -22,7 +22,7 @@ def warn_of_loras(names: Sequence[str], family: Family, *, refines: bool) -> Ite
         yield from warn_of_skipped_layers(lora, field="loras")
         # Stage 2 does not apply distilled or in-context LoRAs. `taken_for` is "distilled" or "in-context" if that
         # kind was only guessed from the file's name. The family's own LoRA for few-step sampling needs no warning.
-        if refines and lora.taken_for is not None and name != DISTILLED:
+        if has_stage_2 and lora.taken_for is not None and name != DISTILLED:
             yield (
                 f"lora {name!r} is left out of the refiner, because its name says that it is {lora.taken_for}; "
                 f'to decide that yourself, write "refines": true or false into {lora.path.stem}.json'

@@ -86,7 +86,7 @@ class Prompted(VideoRequest, frozen=True):
         for field, text in self.client_texts(family):
             warnings += [*warn_of_truncation(text, field=field, family=family), *warn_of_syntax(text, field=field)]
         trained = family.frame_rates
-        is_moving = self.has_images and self.num_frames > 1
+        is_moving = self.has_frames and self.num_frames > 1
         if is_moving and trained and not any(abs(self.frame_rate / rate - 1) < FRAME_RATE_TOLERANCE for rate in trained):
             rates = ", ".join(f"{rate:g}" for rate in trained)
             effect = self.describe_frame_rate_effect(trained[0])
@@ -168,13 +168,13 @@ class WithLoras(VideoRequest, frozen=True):
                     f"{family.other_lora(name)}",
                     field="loras",
                 )
-            if "denoiser" not in file.stages and not self.refines:
+            if "denoiser" not in file.stages and not self.has_stage_2:
                 raise InvalidRequestError(f"lora {name!r} changes the {file.component}, which {self.pipeline} does not use", field="loras")
 
     def warnings_for(self, family: Family) -> list[str]:
         return [
             *super().warnings_for(family),
-            *warn_of_loras([lora.name for lora in self.loras if lora.scale], family, refines=self.refines),
+            *warn_of_loras([lora.name for lora in self.loras if lora.scale], family, has_stage_2=self.has_stage_2),
         ]
 
     def camera_lora(self, named: Sequence[LoraFile], family: Family) -> LoraFile | None:

@@ -7,7 +7,7 @@ from aiprod_components.media.footage import probe_footage
 from aiprod_components.values import Footage, LatentGrid, Loss
 
 STEREO = 2  # number of channels
-SMALL_CUT = 0.1  # seconds; encoders pad audio by up to this much, so cutting off so little needs no warning
+AUDIO_PADDING_SECONDS = 0.1  # encoders pad audio by up to this much, so cutting off so little needs no warning
 
 
 def covering_length(frames: int, grid: LatentGrid) -> int:

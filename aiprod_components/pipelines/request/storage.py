@@ -11,12 +11,12 @@ from aiprod_components.errors import PluginMissingError, UnknownModelError, show
 from aiprod_components.families.base import NO_ACCELERATION, Family
 from aiprod_components.pipelines import request_classes, with_defaults
 from aiprod_components.pipelines.request.video_request import VideoRequest
-from aiprod_components.pipelines.with_plugins import CHOICES, WithPlugins
+from aiprod_components.pipelines.with_plugins import PLUGIN_CHOICE_FIELDS, WithPlugins
 from aiprod_components.values import Footage, InputAudio, InputImage
 
 # The JSON key that marks each type of upload. For example, an image is stored as
 # {"picture": its SHA-256, "known": its measured properties}.
-MEDIA: dict[str, type[InputImage | Footage | InputAudio]] = {"picture": InputImage, "footage": Footage, "sound": InputAudio}
+UPLOAD_TYPES_BY_KEY: dict[str, type[InputImage | Footage | InputAudio]] = {"picture": InputImage, "footage": Footage, "sound": InputAudio}
 # The JSON key for the plugins that a request uses. It maps each plugin's name to its fields. These are JSON in a string,
 # so that no value of a plugin is mistaken for an upload.
 PLUGINS = "plugins"
@@ -57,7 +57,7 @@ def dump_request(request: VideoRequest) -> tuple[dict[str, Any], dict[str, bytes
 def _with_plugins_apart(record: dict[str, Any], request: WithPlugins) -> dict[str, Any]:
     """Move the plugins' fields under the key PLUGINS. A request that uses no plugin is stored as if the model had none."""
     built_in = request.fields_without_plugins()
-    own = {name: value for name, value in record.items() if name in built_in or (name in CHOICES and value is not None)}
+    own = {name: value for name, value in record.items() if name in built_in or (name in PLUGIN_CHOICE_FIELDS and value is not None)}
     used = {use.name: _dump_changed_fields(request.fields_of(use)) for use in request.used_plugins()}
     return own | ({PLUGINS: used} if used else {})
 
@@ -104,7 +104,7 @@ def load_request(record: dict[str, Any], *, media: Callable[[str], bytes], famil
 
 
 def _dump(value: Any, media: dict[str, bytes]) -> Any:
-    for kind, medium in MEDIA.items():
+    for kind, medium in UPLOAD_TYPES_BY_KEY.items():
         if isinstance(value, medium):
             media[value.digest] = value.data
             return {kind: value.digest, "known": _adapter(medium).dump_python(value, mode="json", exclude={"data"})}
@@ -120,7 +120,7 @@ def _load(value: Any, media: Callable[[str], bytes]) -> Any:
         return tuple(_load(item, media) for item in value)
     if not isinstance(value, dict):
         return value
-    for kind, medium in MEDIA.items():
+    for kind, medium in UPLOAD_TYPES_BY_KEY.items():
         if _is_reference(value, kind):
             return _adapter(medium).validate_python({**value["known"], "data": media(value[kind])})
     return {name: _load(field, media) for name, field in value.items()}
@@ -129,7 +129,7 @@ def _load(value: Any, media: Callable[[str], bytes]) -> Any:
 def needs_media(record: Any) -> bool:
     """Whether loading a stored request needs media."""
     if isinstance(record, dict):
-        return any(_is_reference(record, kind) for kind in MEDIA) or any(map(needs_media, record.values()))
+        return any(_is_reference(record, kind) for kind in UPLOAD_TYPES_BY_KEY) or any(map(needs_media, record.values()))
     return isinstance(record, list) and any(map(needs_media, record))
 
 

@@ -52,17 +52,17 @@ def guide_by_lines(steps: PlanBuilder, tracks: tuple[Track, ...], chunk: Chunk, 
 
 
 def guide_by_images(
-    steps: PlanBuilder, tracks: tuple[Track, ...], chunk: Chunk, size: VideoShape, *, picture: InputImage, strength: float
+    steps: PlanBuilder, tracks: tuple[Track, ...], chunk: Chunk, size: VideoShape, *, first_frame: InputImage, strength: float
 ) -> tuple[Guide, ...]:
     """Return guides that need no LoRA, for a few evenly spaced frames after the chunk's first frame.
 
-    `picture` is the video's first frame. Each guide is a copy of it, with the objects moved along their tracks.
+    Each guide is a copy of the video's `first_frame`, with the objects moved along their tracks.
     """
     chunk_tracks = _tracks_in_chunk(tracks, chunk, size)
     still = replace(size, num_frames=1)
     last = size.num_frames - 1
     frames = sorted({last * number // IMAGES_PER_CHUNK for number in range(1, IMAGES_PER_CHUNK + 1)} - {0})
-    calls = {frame: EncodeMoved(picture, chunk_tracks, frame, size.height, size.width) for frame in frames}
+    calls = {frame: EncodeMoved(first_frame, chunk_tracks, frame, size.height, size.width) for frame in frames}
     return tuple(Guide(steps.add(chunk.name(f"moved_to_{frame}"), call), still, frame, strength) for frame, call in calls.items())
 
 

@@ -32,8 +32,8 @@ class VideoRequest(BaseModel, frozen=True):
 
     model_config = ConfigDict(extra="forbid", hide_input_in_errors=True)  # a logged error must not quote the prompt
     needs_audio: ClassVar[bool] = False  # whether the pipeline needs a family that generates audio
-    has_images: ClassVar[bool] = True  # whether the result is a video or an image; False for an audio file
-    refines: ClassVar[bool] = True  # whether stage 1's result is upsampled and refined
+    has_frames: ClassVar[bool] = True  # whether the result is a video or an image; False for an audio file
+    has_stage_2: ClassVar[bool] = True  # whether stage 1's result is upsampled and refined
 
     pipeline: str
     prompt: Prompt = Field(description="What the video shows, in any language.")
@@ -100,7 +100,7 @@ class VideoRequest(BaseModel, frozen=True):
             return cls._pipeline_error(f"is not for {family.name}", hint="leave pipeline out, or name another model")
         if cls.needs_audio and not family.makes_audio:
             return cls._pipeline_error(f"is for families with audio, and {family.name} has none", hint="name another model")
-        if cls.refines and (missing := family.missing_for(REFINING_STAGES)):
+        if cls.has_stage_2 and (missing := family.missing_for(REFINING_STAGES)):
             return cls._pipeline_error(f"needs {missing}", hint="ti2vid_one_stage works without")
         return None
 
@@ -184,7 +184,7 @@ class VideoRequest(BaseModel, frozen=True):
             fields["num_frames"] = nearest(
                 self.num_frames if frames is None else frames, [length for length in lengths if fewest <= length <= maximum] or lengths
             )
-        if self.has_images:
+        if self.has_frames:
             fields["width"], fields["height"] = self._fitted_size(family)
         return self.model_copy(update=fields)
 

@@ -88,6 +88,6 @@ class Watchdog:
 def _shows_activity(before: _Reading | None, after: _Reading) -> bool:
     if before is None or before.beat is not after.beat or after.activity.is_compiling:
         return True
-    if after.activity.operations is not None:
-        return after.activity.operations != before.activity.operations
+    if after.activity.allocations is not None:
+        return after.activity.allocations != before.activity.allocations
     return after.activity.cpu_seconds - before.activity.cpu_seconds > BUSY_FRACTION * (after.at - before.at)

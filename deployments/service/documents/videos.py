@@ -183,7 +183,7 @@ def describe_request(request: VideoRequest, plan: Plan, *, warnings: Sequence[st
     return {
         "prompt": request.prompts[-1] if isinstance(request, Chunked) and request.extends else request.prompt,
         "seconds": _length(video),
-        "size": f"{video.width}x{video.height}" if request.has_images else None,
+        "size": f"{video.width}x{video.height}" if request.has_frames else None,
         "num_frames": video.num_frames,
         "fps": video.frame_rate,
         "seed": request.seed,

@@ -14,7 +14,7 @@ from aiprod_components.media.footage import probe_footage
 from aiprod_components.pipelines.keyframe_interpolation import KeyframeInterpolation
 from aiprod_components.pipelines.native import Native
 from aiprod_components.pipelines.request.nearest_sizes import LARGE_CROP
-from aiprod_components.pipelines.request.source_clip import SMALL_CUT
+from aiprod_components.pipelines.request.source_clip import AUDIO_PADDING_SECONDS
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.pipelines.retake import Retake, possible_rate
 from aiprod_components.values import Footage, InputAudio, InputImage, Loss
@@ -119,7 +119,7 @@ def cut_media(request: VideoRequest, *, family: Family, has_length: bool, strict
     seconds = request.video.seconds
     for field, medium in request.trimmed_uploads().items():
         own = probe_footage(medium).seconds if isinstance(medium, Footage) else probe_audio(medium)
-        if field == "reference_video" or own <= seconds + SMALL_CUT:
+        if field == "reference_video" or own <= seconds + AUDIO_PADDING_SECONDS:
             continue
         name, is_listed, _ = field.partition(".")
         used = f"{field}: only the first {seconds:.2f} s of its {own:.2f} s are used"

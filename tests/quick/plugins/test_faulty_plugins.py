@@ -55,7 +55,7 @@ from aiprod_components.media.decode import decode_video
 from aiprod_components.media.output.encode import encode_chunks
 class Inverts(Bare):
     def run(self, file, call):
-        return encode_chunks([255 - decode_video(file)[None]], frame_rate=call.video.frame_rate, sound=None)
+        return encode_chunks([255 - decode_video(file)[None]], frame_rate=call.video.frame_rate, audio=None)
 plugin = Plugin(stages=[Stage("inverts", Inverts, takes="file")])
 """
 

@@ -152,7 +152,7 @@ def test_a_prompt_that_one_of_the_models_would_cut_is_refused(read, monkeypatch)
 
 def test_a_stream_never_sends_one_models_latents_to_anothers_decoder(read):
     plan = read("by_other", stream=True, amount=0).plan
-    assert all(step.other is not None for step in plan.steps)
+    assert all(step.other_family is not None for step in plan.steps)
 
 
 def test_a_stage_that_the_pipeline_runs_itself_is_not_added_again(site):

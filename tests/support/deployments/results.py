@@ -52,7 +52,7 @@ class Jobs:
 
     def compute(self, results):
         for step in results.plan.steps:
-            if step.name != results.plan.output and not step.is_aside:
+            if step.name != results.plan.output and not step.is_side_effect:
                 key = results.keys[step.name]
                 self.storage.artifacts.put(step_key(*key), bytes(BYTES), is_lasting=False)
                 self.index.record({key: CachedResult(step_key(*key), BYTES, {})})

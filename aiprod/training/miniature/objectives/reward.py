@@ -76,10 +76,10 @@ class RewardObjective(Objective[RewardRecipe, RewardHead]):
     def loss(self, step: int) -> dict[str, Tensor]:
         x, cover, faults = self._batch(step)
         predicted = self.model(x)
-        errors = F.smooth_l1_loss(predicted.faults.float(), ((faults + MIN_DEFECT) / USUAL_DEFECT).log(), reduction="none", beta=0.3)
+        errors = F.smooth_l1_loss(predicted.defects.float(), ((faults + MIN_DEFECT) / USUAL_DEFECT).log(), reduction="none", beta=0.3)
         outline_loss = errors[:, 0].mean()
         others_loss = errors[:, 1:].mean()
-        cover_loss = F.mse_loss(predicted.cover.float(), cover)
+        cover_loss = F.mse_loss(predicted.object_map.float(), cover)
         return {
             "loss": outline_loss + 2 * others_loss + COVER_WEIGHT * cover_loss,
             "outline": outline_loss,

@@ -168,6 +168,6 @@ def test_steps_of_another_model_are_not_rehearsed_as_the_plans_own():
     family = make_family("miniature")
     plan = parse_request({"prompt": "a red ball"}, family=family).plan(family)
     first, *rest = plan.steps
-    mixed = replace(plan, steps=(replace(first, other=OtherFamily("flux", plan.grid)), *rest))
+    mixed = replace(plan, steps=(replace(first, other_family=OtherFamily("flux", plan.grid)), *rest))
     with pytest.raises(ConfigError, match=r"flux\.text_encoder is another model's stage"):
         Rehearsal(family, mixed)

@@ -74,7 +74,7 @@ def test_fragments_that_are_encoded_apart_join_without_a_gap_or_a_click(frame_ra
         known = Waveform(tone[:, :, number * 100 : round(end / frame_rate * rate)], rate)
         frames = [torch.zeros(1, end - start, 32, 32, 3, dtype=torch.uint8)]
         place = {"number": number, "start": start, "is_last": end == ends[-1], "audio_start": number * 100 / rate}
-        data = encode_fragment(frames, frame_rate=frame_rate, sound=known, encoder=Encoder(Encoding()), **place)
+        data = encode_fragment(frames, frame_rate=frame_rate, audio=known, encoder=Encoder(Encoding()), **place)
         parts.append(StreamPart(number, data, header_bytes(data)))
     stream = b"".join(part.added for part in parts)
     assert len({part.data[: part.header_bytes] for part in parts}) == 1
@@ -87,7 +87,7 @@ def test_fragments_that_are_encoded_apart_join_without_a_gap_or_a_click(frame_ra
 def test_a_stream_adds_steps_and_leaves_those_of_the_video_as_they_are():
     plain, streamed = (asked(num_frames=241, seed=1, stream=stream).plan for stream in (False, True))
     assert identify(plain, fingerprint="").items() < identify(streamed, fingerprint="").items() and streamed.output == "video"
-    assert [step.call.start for step in streamed.steps if step.is_aside] == [0, *range(33, 241, 24)]
+    assert [step.call.start for step in streamed.steps if step.is_side_effect] == [0, *range(33, 241, 24)]
     assert asked(seed=1, stream=True).plan == asked(seed=1).plan
 
 

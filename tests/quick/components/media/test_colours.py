@@ -179,7 +179,7 @@ def test_what_is_transparent_in_a_video_is_white_as_in_an_image(codec: str, tmp_
         read_footage(Footage(file.read_bytes()), num_frames=1, height=SIDE, width=3 * SIDE, frame_rate=24.0)[0, 0],
         read_film(file, VideoShape(1, SIDE, 3 * SIDE, 24.0))[0],
     ]
-    scan_video_file(file, side=3 * SIDE, on_frame=lambda at, image: frames.append(image))
+    scan_video_file(file, thumbnail_side=3 * SIDE, on_frame=lambda at, image: frames.append(image))
     assert [off(frame, ((255, 255, 255), (227, 127, 127), (200, 0, 0))) <= 8 for frame in frames] == [True] * 3
 
 

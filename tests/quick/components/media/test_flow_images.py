@@ -34,4 +34,4 @@ def test_the_same_speed_looks_the_same_at_any_size_and_frame_rate():
 
 def test_hidden_pixels_are_white():
     hidden = torch.tensor([True, False]).reshape(1, 1, 1, 2)
-    assert draw_flow(torch.zeros(1, 1, 2, 1, 2), frame_rate=RATE, hidden=hidden)[0, 0, 0].tolist() == [[255] * 3, [0] * 3]
+    assert draw_flow(torch.zeros(1, 1, 2, 1, 2), frame_rate=RATE, occluded=hidden)[0, 0, 0].tolist() == [[255] * 3, [0] * 3]

@@ -42,14 +42,14 @@ def louder(tokens: Tokens) -> Tokens:
 
 def test_images_and_audio_take_notice_of_each_other(stream: SoundStream, backbone: HybridBackbone):
     plain = ask(stream, backbone)
-    assert not torch.allclose(ask(stream, backbone, sound=louder(some_audio())).pictures, plain.pictures)
-    assert not torch.allclose(ask(stream, backbone, pictures=louder(some_tokens())).sound, plain.sound)
+    assert not torch.allclose(ask(stream, backbone, sound=louder(some_audio())).video, plain.video)
+    assert not torch.allclose(ask(stream, backbone, pictures=louder(some_tokens())).audio, plain.audio)
 
 
 def test_apart_each_is_what_it_is_alone(stream: SoundStream, backbone: HybridBackbone):
     apart = ask(stream, backbone, joined=torch.zeros(2))
-    torch.testing.assert_close(apart.pictures, backbone(some_tokens(), some_context()))
-    torch.testing.assert_close(apart.sound, stream.sound(some_audio(), some_context()))
+    torch.testing.assert_close(apart.video, backbone(some_tokens(), some_context()))
+    torch.testing.assert_close(apart.audio, stream.sound(some_audio(), some_context()))
 
 
 def test_an_audio_can_follow_images_that_do_not_hear_it(stream: SoundStream, backbone: HybridBackbone):
@@ -58,12 +58,12 @@ def test_an_audio_can_follow_images_that_do_not_hear_it(stream: SoundStream, bac
     assert not torch.allclose(followed, stream.sound(some_audio(), some_context()))
     deaf = SoundStream(stream.config)
     deaf.load_state_dict({name: 0 * weight if name.startswith("listen") else weight for name, weight in stream.state_dict().items()})
-    torch.testing.assert_close(followed, ask(deaf, backbone).sound)
+    torch.testing.assert_close(followed, ask(deaf, backbone).audio)
 
 
 def test_before_training_the_images_are_those_of_the_backbone(backbone: HybridBackbone):
     new = SoundStream(AudioStreamConfig(AUDIO, video_width=CONFIG.width, bridge_width=16))
-    torch.testing.assert_close(ask(new, backbone).pictures, backbone(some_tokens(), some_context()))
+    torch.testing.assert_close(ask(new, backbone).video, backbone(some_tokens(), some_context()))
 
 
 @pytest.mark.parametrize(("lag", "level"), [(1.0, 0.5), (4.0, 0.8)])

@@ -39,7 +39,7 @@ def tone(pitch, seconds, rate=16_000):
 def clip(frames):
     """Return a clip with a tone, whose frames get brighter."""
     pixels = (40 + 3 * torch.arange(frames, dtype=torch.uint8)).reshape(1, -1, 1, 1, 1).expand(1, -1, 64, 64, 3).contiguous()
-    return check_footage(encode_chunks([pixels], frame_rate=16, sound=tone(KEPT, frames / 16)), field="reference_video")
+    return check_footage(encode_chunks([pixels], frame_rate=16, audio=tone(KEPT, frames / 16)), field="reference_video")
 
 
 def retake(footage, **fields):

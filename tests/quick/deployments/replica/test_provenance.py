@@ -111,7 +111,7 @@ def is_as_signed(data, media_type):
 
 
 def test_a_signed_video_in_h265_is_valid_and_plays(signer):
-    plain = encode_chunks([frames()], frame_rate=16.0, sound=HUM, encoder=Encoder(Encoding("h265")))
+    plain = encode_chunks([frames()], frame_rate=16.0, audio=HUM, encoder=Encoder(Encoding("h265")))
     data = signer.sign(plain, "video/mp4", DETAILS)
     assert is_as_signed(data, "video/mp4")
     assert torch.equal(decode_video(data), decode_video(plain))

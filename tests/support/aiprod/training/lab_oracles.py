@@ -103,7 +103,7 @@ def reward(folder, error=0.0):
     def read(windows):
         bars = windows[:, 3]
         fault = bars.sum(dim=(1, 2))[:, None].expand(-1, 3) / 100
-        return SimpleNamespace(cover=F.avg_pool2d(bars, 4) + error, faults=((fault + 0.02) / 0.1).log() + error)
+        return SimpleNamespace(object_map=F.avg_pool2d(bars, 4) + error, defects=((fault + 0.02) / 0.1).log() + error)
 
     objective.model.forward = read
     return objective

@@ -112,7 +112,7 @@ def sound_stream(folder, error=0.0, clips=CLIPS):
 
 def listening(folder, error=0.0):
     def answer(backbone, video, audio, context):
-        return SimpleNamespace(pictures=velocity_of(video, as_tokens(LATENTS)) + error)
+        return SimpleNamespace(video=velocity_of(video, as_tokens(LATENTS)) + error)
 
     objective = known.sound_stream(folder, listening=True)
     answer_with(objective.model, "forward", answer)

@@ -71,7 +71,7 @@ def footage() -> Footage:
     generator = torch.Generator().manual_seed(0)
     frames = torch.randint(0, 256, (1, 9, IMAGE_SIDE, IMAGE_SIDE, 3), generator=generator, dtype=torch.uint8)
     samples = 0.1 * torch.randn(1, 2, round(9 / RATE * SAMPLE_RATE), generator=generator)
-    return Footage(encode_chunks([frames], frame_rate=RATE, sound=Waveform(samples, SAMPLE_RATE)))
+    return Footage(encode_chunks([frames], frame_rate=RATE, audio=Waveform(samples, SAMPLE_RATE)))
 
 
 SMALL: dict[str, Any] = {"prompt": "a red ball", "height": 64, "width": 64, "num_frames": 9, "seed": 7}

@@ -19,7 +19,7 @@ LONGEST_SIDE = 160  # in pixels; a larger video is drawn smaller, and shown as l
 
 def draw(request: VideoRequest) -> Files:
     video = request.video
-    if not request.has_images:
+    if not request.has_frames:
         time = torch.arange(round(video.num_frames / video.frame_rate * SAMPLE_RATE)) / SAMPLE_RATE
         hum = (2 * torch.pi * 440 * time).sin().expand(1, 2, -1)
         return {"video": ("audio/mp4", encode_audio(Waveform(hum, SAMPLE_RATE), container="m4a"))}

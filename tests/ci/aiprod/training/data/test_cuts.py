@@ -23,7 +23,7 @@ BIKES = [30, 76, 137, 187, 242]  # the first frames of its shots, as they are se
 @cache
 def frames_of(name):
     frames = []
-    scan_video_file(footage(name), side=64, on_frame=lambda at, image: frames.append(image))
+    scan_video_file(footage(name), thumbnail_side=64, on_frame=lambda at, image: frames.append(image))
     return np.array(frames)
 
 

@@ -66,7 +66,7 @@ def test_a_process_that_is_lost_costs_only_the_file_that_ends_it(clips, children
         return decode(lambda at, image: None).num_frames
 
     paths = [clips / "0.mp4", clips / "1.mp4", Path("gone.mp4"), clips / "2.mp4"]
-    assert [str(each) for each in films.scan_video_files(paths, side=16, inspect=look, watch=lambda: None)] == [
+    assert [str(each) for each in films.scan_video_files(paths, thumbnail_side=16, inspect=look, watch=lambda: None)] == [
         "9",
         "1.mp4 is damaged and could not be decoded (SIGSEGV); save it again as mp4",
         "gone.mp4 cannot be opened: No such file or directory",

@@ -42,7 +42,7 @@ def test_a_film_is_divided_at_its_cuts(tmp_path: Path) -> None:
     film = write(tmp_path / "film.mp4", np.concatenate([moving(32), 255 - moving(48)]), caption=None)
     result = CliRunner().invoke(app, ["data", "split", str(film), "-o", str(tmp_path / "clips"), "--longest", "2", "--side", "32"])
     assert result.exit_code == 0, result.output
-    clips = [scan_video_file(file, side=32) for file in sorted((tmp_path / "clips").glob("*.mp4"))]
+    clips = [scan_video_file(file, thumbnail_side=32) for file in sorted((tmp_path / "clips").glob("*.mp4"))]
     assert [(clip.width, clip.height, clip.num_frames) for clip in clips] == [(32, 32, 32), (32, 32, 32), (32, 32, 16)]
     again = CliRunner().invoke(app, ["data", "split", str(film), "-o", str(tmp_path / "clips")])
     assert again.exit_code == 2 and "film-0001.mp4 exists already" in again.stderr

@@ -138,8 +138,10 @@ def test_captions_of_every_language_are_read_for_their_things_and_patterns():
     captions = [write_caption(sample_scene(rng, mix=mix), language=language, rng=rng) for language in LANGUAGES for _ in range(10)]
     for caption in captions:
         said, has_two = read_prompt(caption.text), "relation" in caption.attributes
-        wrong += [caption.text] * (said.has_several and not has_two)
-        missed += [caption.text] * ((has_two and not said.has_several) or ("pattern" in caption.attributes) != bool(said.values("pattern")))
+        wrong += [caption.text] * (said.has_several_objects and not has_two)
+        missed += [caption.text] * (
+            (has_two and not said.has_several_objects) or ("pattern" in caption.attributes) != bool(said.values("pattern"))
+        )
     assert wrong == [] and len(missed) <= 0.01 * len(captions), missed
 
 

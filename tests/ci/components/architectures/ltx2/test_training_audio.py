@@ -116,7 +116,7 @@ def test_cached_audio_is_what_a_server_encodes_of_the_same_clip(cached: Cached) 
 def test_cached_clips_are_written_back_with_their_audio(cached: Cached, tmp_path: Path) -> None:
     run, examples, _ = cached
     Cache(default_cache(), run.family, device=CPU).decode(examples[1:], tmp_path, watch=lambda done: None)
-    assert [scan_video_file(file, side=16).has_sound for file in sorted(tmp_path.glob("*.mp4"))] == [True, False]
+    assert [scan_video_file(file, thumbnail_side=16).has_sound for file in sorted(tmp_path.glob("*.mp4"))] == [True, False]
 
 
 def test_broken_audio_stops_the_run_by_the_name_of_the_clip(cached: Cached, tmp_path: Path) -> None:

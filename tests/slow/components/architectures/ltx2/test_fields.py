@@ -70,7 +70,7 @@ class Asked:
     def make(self, change):
         asked = self.read(change)
         made = run_plan(asked.plan, stages=self.stages)
-        if asked.request.has_images:
+        if asked.request.has_frames:
             assert made.shape == (draft_shape(asked.plan) if change.get("draft") else asked.request.finished_video)
         return hashlib.sha256(made.data).hexdigest()
 
@@ -82,7 +82,7 @@ def film(*, seed):
     pixels = torch.randint(256, (1, 18, SIDE, SIDE, 3), generator=generator, dtype=torch.uint8)
     audio = Waveform(0.1 * torch.randn(1, 2, 18 * 16_000, generator=generator), 16_000)
     wav = base64.b64encode(encode_audio(audio, container="wav")).decode()
-    return video_url(encode_chunks([pixels], frame_rate=1.0, sound=audio)), {"audio_url": f"data:audio/wav;base64,{wav}"}
+    return video_url(encode_chunks([pixels], frame_rate=1.0, audio=audio)), {"audio_url": f"data:audio/wav;base64,{wav}"}
 
 
 def needed():

@@ -33,7 +33,7 @@ from tests.support.small_videos import CPU
 
 
 @pytest.mark.parametrize(
-    ("planned", "most", "is_modest", "ranks", "expected"),
+    ("planned", "most", "may_stay_untiled", "ranks", "expected"),
     [
         (44 * 80, 44 * 80, False, 1, (44, 80)),
         (3000, 9000, False, 1, (44, 42)),
@@ -44,10 +44,10 @@ from tests.support.small_videos import CPU
         (9000, 9000, False, 8, (24, 23)),
     ],
 )
-def test_only_memory_and_ranks_ask_for_tiles(planned: int, most: int, is_modest: bool, ranks: int, expected: tuple[int, int]):
+def test_only_memory_and_ranks_ask_for_tiles(planned: int, most: int, may_stay_untiled: bool, ranks: int, expected: tuple[int, int]):
     cuts = [[Cut(1, 1)], *(find_cuts(side, small=16, overlap=4) for side in (44, 80))]
     room = MemoryBudget(WORKSPACE_FACTOR * planned, WORKSPACE_FACTOR * most)
-    assert choose_size(cuts, lambda size: size[1] * size[2], room, is_modest=is_modest, ranks=ranks) == (1, *expected)
+    assert choose_size(cuts, lambda size: size[1] * size[2], room, may_stay_untiled=may_stay_untiled, ranks=ranks) == (1, *expected)
 
 
 @pytest.mark.parametrize(
@@ -119,7 +119,7 @@ def test_wan_yields_frames_as_they_come_and_stops_when_cancelled(tiling: str, ti
 @pytest.mark.parametrize(("name", "space"), VAES)
 def test_a_footprint_is_what_the_published_vae_takes(name: str, space: int):
     footprint = VAES[name, space].footprint
-    tile = (5 if footprint.later else 1, 192 // space, 256 // space)
+    tile = (5 if footprint.later_frame else 1, 192 // space, 256 // space)
     sizes = {(WAN_VAE, 16): WAN_5B_VAE, ("AutoencoderKL", 8): FLUX_VAE}.get((name, space), {})
     with torch.inference_mode(), Meter() as meter, torch.device("meta"):
         vae: Any = build_network("diffusers", name, sizes=sizes, dtype=torch.bfloat16)
@@ -129,7 +129,7 @@ def test_a_footprint_is_what_the_published_vae_takes(name: str, space: int):
         latents = torch.empty(1, vae.config.get("z_dim") or vae.config.latent_channels, *shape, dtype=torch.bfloat16)
         weights = meter.begin()
         list(stream_frames(vae, latents) if name == WAN_VAE else vae.decode(latents))
-    assert 0.7 < (meter.peak_bytes - weights) / (2 * footprint.numbers(tile, space=space)) < 1.05
+    assert 0.7 < (meter.peak_bytes - weights) / (2 * footprint.peak_values(tile, space=space)) < 1.05
 
 
 @pytest.mark.slow
