@@ -13,11 +13,11 @@ from aiprod_components.errors import ConflictError, InvalidRequestError, shown
 from aiprod_components.names import find_look_alikes, suggest_name
 from deployments.batches.erasure import FoundLines, LineEraser
 from deployments.jobs.audit_log import NewAuditEntry
-from deployments.jobs.files import INPUT, OUTPUT, File
+from deployments.jobs.files import BATCH_INPUT_PURPOSE, BATCH_OUTPUT_PURPOSE, File
 from deployments.jobs.known_names import KnownNames
 from deployments.jobs.personal_data import ERASED, StoredJob, TenantRecords, with_derived
 from deployments.results.erasure import JOBS_AT_ONCE, Eraser
-from deployments.results.index import STEPS, tenant_scope
+from deployments.results.index import STEPS_PREFIX, tenant_scope
 from deployments.service.auth import LOCAL_TENANT
 from deployments.storage.artifacts import batch_file_key
 from deployments.storage.stores import Storage
@@ -94,7 +94,7 @@ class Erasure:
         self._records.forget_users(self._users or self._known.read("user"))
         if not self._users:
             # No row names the sampler's state of a job that an earlier release has begun.
-            storage.artifacts.delete_under(f"{STEPS}{tenant_scope(self._tenant)}")
+            storage.artifacts.delete_under(f"{STEPS_PREFIX}{tenant_scope(self._tenant)}")
             # Only now, when a full disk has space again. No server can record the keys once their rows are gone.
             storage.revocations.record(key.id for key in storage.keys.list(self._tenant))
             self._records.delete_tenant()
@@ -133,7 +133,7 @@ class Erasure:
 
     def _find_media(self, ids: Collection[str], digests: Collection[str]) -> dict[str, str]:
         """Return the SHA-256 of the tenant's media with these ids or contents. A job has a copy of a file, and not its id."""
-        media = [file for file in self._records.read_files() if file.purpose not in (INPUT, OUTPUT)]
+        media = [file for file in self._records.read_files() if file.purpose not in (BATCH_INPUT_PURPOSE, BATCH_OUTPUT_PURPOSE)]
         hashed = {file.id: self._hash(file) for file in media if digests or file.id in ids}
         return {file: digest for file, digest in hashed.items() if file in ids or digest in digests}
 

@@ -24,7 +24,7 @@ passed_response_tag = Lazy[Any]("ray.serve._private.usage:ServeUsageTag.DEPLOYME
 
 # A method of a deployment's response that waits only until a replica has accepted the call. With it, we can wait for the
 # call's end without fetching its result, which the public `await` would do.
-accepted_call = "_fetch_future_result_async"
+accepted_call_method = "_fetch_future_result_async"
 
 # The attribute of a replica's context that has the deployment's options. The public API offers only `user_config`, and
 # only after the constructor has run.
@@ -32,10 +32,10 @@ deployment_config = "_deployment_config"
 
 # Serve's gRPC server accepts no interceptors, and replaces the handlers of every service that is added to it.
 # We need our own handlers around Serve's, so we use two methods of that server, and an enum.
-keep_handlers = "add_passthrough_service"  # lets a service keep its own handlers
-make_handler = "service_handler_factory"  # builds Serve's handler, which forwards an RPC to a replica
-# The enum that tells `make_handler` whether an RPC's requests and responses are streams.
-grpc_kind = Lazy[Callable[[str], Any]]("ray.serve._private.proxy_request_response:gRPCStreamingType")
+keep_handlers_method = "add_passthrough_service"  # lets a service keep its own handlers
+make_handler_method = "service_handler_factory"  # builds Serve's handler, which forwards an RPC to a replica
+# The enum that tells `make_handler_method` whether an RPC's requests and responses are streams.
+grpc_streaming_type = Lazy[Callable[[str], Any]]("ray.serve._private.proxy_request_response:gRPCStreamingType")
 
 # The head stores the dashboard's address under this key, in a namespace of the same name. If the entry is missing,
 # Ray Train repeatedly waits 40 s for it. So we store an empty address when there is no dashboard.

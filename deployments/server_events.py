@@ -13,7 +13,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-EVENTS_PIPE = "AIPROD_SERVER_EVENTS"  # the environment variable with the pipe's path
+EVENTS_PIPE_VARIABLE = "AIPROD_SERVER_EVENTS"  # the environment variable with the pipe's path
 MAX_TEXT_LENGTH = 600  # max characters of each text in an event: Linux keeps a write to a pipe in one piece only up to 4096 bytes
 POLL_SECONDS = 0.25  # how often the receiving thread checks whether it should stop
 
@@ -49,12 +49,12 @@ class QueuePaused:
 
 
 Event = StageState | StartWaiting | JobEnded | QueuePaused
-KINDS: dict[str, type[Event]] = {kind.__name__: kind for kind in (StageState, StartWaiting, JobEnded, QueuePaused)}
+EVENT_CLASSES: dict[str, type[Event]] = {kind.__name__: kind for kind in (StageState, StartWaiting, JobEnded, QueuePaused)}
 
 
 def send_event(event: Event) -> None:
     """Write an event into the pipe, if there is one and somebody reads it."""
-    if (pipe := os.environ.get(EVENTS_PIPE)) is None:
+    if (pipe := os.environ.get(EVENTS_PIPE_VARIABLE)) is None:
         return
     fields = {name: _shorten(value) for name, value in asdict(event).items()}
     line = json.dumps([type(event).__name__, fields], ensure_ascii=False) + "\n"
@@ -79,7 +79,7 @@ def receiving_events(pipe: Path, on_event: Callable[[Event], None]) -> Iterator[
             *lines, rest = (rest + (reader.read() or b"")).split(b"\n")
             for line in lines:
                 kind, fields = json.loads(line)
-                on_event(KINDS[kind](**fields))
+                on_event(EVENT_CLASSES[kind](**fields))
             if is_last:
                 return
 

@@ -28,7 +28,7 @@ from aiprod_components.calls.checks import MODERATOR
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.user_files import write_file
 from aiprod_components.files.written_values import describe_validation_error
-from deployments.jobs.work import Graph, Task, graph_of
+from deployments.jobs.work import Task, TaskGraph, task_graph_of
 from deployments.service.parsing.body import Body
 from deployments.service.parsing.request_reader import RequestReader
 
@@ -86,7 +86,7 @@ class Calibration:
 class FinishedVideo:
     """Holds a finished video's planned steps (`graph`) and their timings. An unknown arrival or latency is NaN."""
 
-    graph: Graph
+    graph: TaskGraph
     receipts: Sequence[Receipt]
     arrived_at: float = float("nan")
     latency_seconds: float = float("nan")
@@ -139,7 +139,7 @@ def _read_job(job: Mapping[str, Any], reader: RequestReader) -> FinishedVideo | 
         return None
     body = {name: job[name] for name in ("model", "pipeline", "prompt", "size", "num_frames", "fps", "seed") if job.get(name) is not None}
     try:
-        graph = graph_of(reader.read(Body(body, is_json=True)).plan)
+        graph = task_graph_of(reader.read(Body(body, is_json=True)).plan)
     except InvalidRequestError:
         return None
     receipts = [Receipt.model_validate(line) for line in job["stages"]]

@@ -176,7 +176,7 @@ def _size_stage(deployment: dict[str, Any], replicas: int, stage: str, pools: Po
     deployment.pop("max_replicas_per_node", None)
     options: dict[str, Any] = {**(deployment.get("ray_actor_options") or {}), "num_cpus": resources.cpus}
     variables = (options.get("runtime_env") or {}).get("env_vars") or {}
-    for name in (choice.GPUS, choice.KEEP_VISIBLE, choice.VAE_MEMORY):  # of a layout, which these pools replace
+    for name in (choice.GPUS_VARIABLE, choice.KEEP_VISIBLE_VARIABLE, choice.VAE_MEMORY_VARIABLE):  # of a layout, which these pools replace
         variables.pop(name, None)
     if resources.gpus:
         # The pool's label implies the kind of GPU.

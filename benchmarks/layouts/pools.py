@@ -35,7 +35,7 @@ from benchmarks.measuring import RESULTS, ROOT, circumstances, measured, table, 
 from benchmarks.scaling.capacity import EXAMPLES, send_traffic
 from benchmarks.scaling.simulated_gpus import NAME, RECORD, TIMES, Wait, real_family, take_waits
 from benchmarks.simulated_server import Options, api_application, family_application, serve_config, shared_application, simulated_server
-from deployments.jobs.work import graph_of
+from deployments.jobs.work import task_graph_of
 from loadtests.result import latency_at
 
 TRAFFIC = ROOT / "benchmarks/traces/studio.yaml"
@@ -96,9 +96,9 @@ def compute_times() -> dict[str, dict[str, list[tuple[float, float]]]]:
     family = real_family()
     found = {gpu: {stage: dict[float, float]() for stage in POOLS} for gpu in PRICES}
     plans = plans_of(read_model(TRAFFIC, Traffic), {family.name: family})
-    for plan in {graph_of(plan): plan for plan in plans}.values():
+    for plan in {task_graph_of(plan): plan for plan in plans}.values():
         steps = Rehearsal(family, plan).steps
-        for task in graph_of(plan).tasks:
+        for task in task_graph_of(plan).tasks:
             for gpu, stages in found.items():
                 stages[task.stage][task.units] = round(steps[task.step].seconds(find_gpu(gpu)), 4)
     return {gpu: {stage: sorted(points.items()) for stage, points in stages.items()} for gpu, stages in found.items()}

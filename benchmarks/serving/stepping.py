@@ -83,12 +83,12 @@ def _overtake(denoiser: Any, long: Any, short: Any) -> float:
     """Return the seconds that a short request does not compute, when it comes just after a long one has begun its third step."""
     thread, progress = StageThread("denoiser"), CallProgress()
     thread.set_threads(1)
-    first = thread.answer(Task(long, lambda: denoiser, progress=progress))
-    while len(progress.batches) < 2:
+    first = thread.submit_task(Task(long, lambda: denoiser, progress=progress))
+    while len(progress.batch_sizes) < 2:
         time.sleep(0.01)
     time.sleep(0.05)
     began, turn = time.perf_counter(), Task(short, lambda: denoiser, progress=CallProgress())
-    thread.answer(turn).result()
+    thread.submit_task(turn).result()
     waited = time.perf_counter() - began - turn.seconds
     first.result()
     return waited

@@ -9,7 +9,7 @@ from functools import partial
 from aiprod_components.errors import MissingArtifactError
 from deployments.api.request_metrics import count_overload
 from deployments.jobs.db.threads import in_database_thread
-from deployments.jobs.keys import SECRET
+from deployments.jobs.keys import KEY_SECRET_PATTERN
 from deployments.service.auth import LOCAL_TENANT
 from deployments.service.file_ranges import FileRange
 from deployments.storage.stores import Storage
@@ -26,9 +26,9 @@ class FrontCalls:
     async def find_tenants(self, keys: Sequence[str]) -> Sequence[str | None]:
         """Return the tenant of each API key, or None for an invalid key."""
         # A server that requires no API keys has one tenant, so the database is not needed.
-        # A key that looks like a real API key (`SECRET`) is looked up all the same: the server's first key may have
+        # A key that looks like a real API key (`KEY_SECRET_PATTERN`) is looked up all the same: the server's first key may have
         # been created after this replica started.
-        if not self._needs_keys and not any(map(SECRET.fullmatch, keys)):
+        if not self._needs_keys and not any(map(KEY_SECRET_PATTERN.fullmatch, keys)):
             return [LOCAL_TENANT] * len(keys)
         return await in_database_thread(self._storage.keys.find_tenants, keys)
 

@@ -8,7 +8,7 @@ from deployments.autoscaling.demand import Rates, group, seconds_left
 from deployments.autoscaling.live_work import LiveWork
 from deployments.config.defaults import SHARED
 from deployments.jobs.live import LiveJobs, NewJobs, StartedJob, UnreadLines
-from deployments.jobs.work import Task, from_text
+from deployments.jobs.work import Task, tasks_from_text
 from deployments.scheduling.policy import family_of
 
 # The max number of completed jobs that one query reads. A new dispatcher therefore learns the stages' speeds
@@ -62,7 +62,7 @@ class LiveWorkPublisher:
     def _learn(self) -> None:
         """Update the stages' speeds from the jobs that have completed since the last call."""
         for job in self._jobs.completed_since(self._learned_at, limit=MAX_JOBS_PER_QUERY):
-            self._rates.learn(from_text(job.family, job.work), job.receipts)
+            self._rates.learn(tasks_from_text(job.family, job.work), job.receipts)
             self._learned_at = job.at
 
     def _live_work(self) -> Mapping[str, LiveWork]:
@@ -72,10 +72,10 @@ class LiveWorkPublisher:
         horizons: dict[float | None, float] = {deadline: max(DEADLINE_FRACTION * rest.seconds, 0.0) for deadline, rest in unread.items()}
         needs: dict[tuple[str, float | None], list[tuple[float, Mapping[str, float]]]] = defaultdict(list)
         for alike in (*new, *_estimate_unread(new, started, unread)):
-            for family, tasks in _by_family(from_text(alike.family, alike.work)).items():
+            for family, tasks in _by_family(tasks_from_text(alike.family, alike.work)).items():
                 needs[family, alike.deadline].append((alike.count, seconds_left(tasks, self._rates)))
         for job in started:
-            for family, tasks in _by_family(from_text(job.family, job.work)).items():
+            for family, tasks in _by_family(tasks_from_text(job.family, job.work)).items():
                 needs[family, job.deadline].append((1, self._left_of(job, tasks)))
         work: dict[str, LiveWork] = defaultdict(tuple)
         for (family, deadline), jobs in needs.items():

@@ -16,7 +16,7 @@ from typing import IO
 from deployments.batches.lines import CHUNK_BYTES, ERASED_LINE, ERASED_MESSAGE, Line
 from deployments.batches.results import request_id_of
 from deployments.jobs.batches import Result
-from deployments.jobs.files import INPUT, OUTPUT
+from deployments.jobs.files import BATCH_INPUT_PURPOSE, BATCH_OUTPUT_PURPOSE
 from deployments.jobs.personal_data import BatchFiles, TenantRecords
 from deployments.storage.artifacts import batch_file_key
 from deployments.storage.stores import Storage
@@ -57,7 +57,7 @@ class LineEraser:
         found = FoundLines()
         files = self._records.read_files()
         # The line numbers of these users' requests, by input file. `_find_requests` also adds them to `found`.
-        lines_by_input_file = {file.id: self._find_requests(file.id, users, found) for file in files if file.purpose == INPUT}
+        lines_by_input_file = {file.id: self._find_requests(file.id, users, found) for file in files if file.purpose == BATCH_INPUT_PURPOSE}
         # The same numbers, by the batch's output file and error file. Each result names the line number of its request.
         lines_by_result_file: LineNumbers = {}
         for batch in self._records.read_batches():
@@ -66,7 +66,9 @@ class LineEraser:
             if rows := self._find_rows(batch, numbers, job_ids):
                 found.rows[batch.id] = rows
         for file in files:
-            if file.purpose == OUTPUT and (results := self._find_results(file.id, lines_by_result_file.get(file.id, ()), job_ids)):
+            if file.purpose == BATCH_OUTPUT_PURPOSE and (
+                results := self._find_results(file.id, lines_by_result_file.get(file.id, ()), job_ids)
+            ):
                 found.results[file.id] = results
         return found
 

@@ -13,7 +13,7 @@ from typing import Any
 from aiprod_components.errors import ConflictError, MissingArtifactError, NotFoundError
 from deployments.batches.lines import unread_lines
 from deployments.jobs.batches import EXPIRED, Batch, PendingLine, Result
-from deployments.jobs.files import OUTPUT, NewFile, new_file_id
+from deployments.jobs.files import BATCH_OUTPUT_PURPOSE, NewFile, new_file_id
 from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, Job
 from deployments.service.batch_input import IMAGES_ENDPOINT
 from deployments.service.content import find_content
@@ -117,7 +117,9 @@ def _write_files(batch: Batch, storage: Storage, must_be_checked: bool) -> dict[
             counts[kind] += 1
         for kind, content in written.items():
             if counts[kind]:
-                files[kind] = NewFile(new_file_id(), batch.tenant, f"{batch.id}_{kind}.jsonl", OUTPUT, content.tell(), counts[kind])
+                files[kind] = NewFile(
+                    new_file_id(), batch.tenant, f"{batch.id}_{kind}.jsonl", BATCH_OUTPUT_PURPOSE, content.tell(), counts[kind]
+                )
                 storage.leftovers.note([batch_file_key(files[kind].id)])
                 content.seek(0)
                 storage.artifacts.put(batch_file_key(files[kind].id), content)

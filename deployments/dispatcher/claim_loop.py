@@ -16,7 +16,7 @@ from contextlib import suppress
 from deployments.config.settings import DispatcherConfig, QueueArgs
 from deployments.dispatcher.known_stages import StageAvailability
 from deployments.failures import is_transient
-from deployments.jobs.db.notifications import FALLBACK_POLL_SECONDS, QUEUED, Listener
+from deployments.jobs.db.notifications import FALLBACK_POLL_SECONDS, QUEUED_CHANNEL, Listener
 from deployments.jobs.db.threads import in_database_thread
 from deployments.jobs.records import Job
 from deployments.scheduling.job_priority import JobClass, JobPriority
@@ -54,7 +54,7 @@ class ClaimLoop:
     ) -> None:
         self.config = DispatcherConfig()
         # Receives the database's notification that a job has been queued.
-        self.listener = Listener(storage.database, QUEUED, lambda payload: self.expect_jobs())
+        self.listener = Listener(storage.database, QUEUED_CHANNEL, lambda payload: self.expect_jobs())
         self.running_claims: dict[asyncio.Task[bool], TenantTurn] = {}  # the running claim transactions, each for one tenant's jobs
         self._owner = owner
         self._jobs = storage.jobs

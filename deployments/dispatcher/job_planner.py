@@ -9,7 +9,7 @@ from aiprod_components.pipelines.features.streams import with_stream_parts
 from aiprod_components.plan import Plan
 from deployments.config.settings import ApiArgs
 from deployments.jobs.records import Job
-from deployments.messages.weights import Weights
+from deployments.messages.weights import WeightFingerprints
 from deployments.results.job_results import JobResults
 from deployments.results.seen import source_chunks
 from deployments.service.job_plans import add_moderation_steps, load_job_request
@@ -25,7 +25,7 @@ class PlannedJob:
     plan: Plan
     source_chunks: tuple[str, ...]
 
-    def results(self, weights: Weights, *, args: ApiArgs, storage: Storage) -> JobResults:
+    def results(self, weights: WeightFingerprints, *, args: ApiArgs, storage: Storage) -> JobResults:
         """Compute the cache keys of the steps. `weights` has the current fingerprints of the models' weights, which go into the keys."""
         return JobResults(self.job, self.plan, weights, args=args, storage=storage, source_chunks=self.source_chunks)
 

@@ -34,7 +34,7 @@ from deployments.head.own_replica import replica_id
 from deployments.jobs.db.threads import in_database_thread
 from deployments.jobs.records import Claim, Job
 from deployments.jobs.spans import claim_fields, record_planning
-from deployments.messages.weights import Weights
+from deployments.messages.weights import WeightFingerprints
 from deployments.results.index import CachedResult
 from deployments.results.reports import index_or_discard_results
 from deployments.scheduling.batch_gates import BatchGates
@@ -232,7 +232,7 @@ class JobWorker:
                     await in_store_thread(index_or_discard_results, attempt.run.unrecorded, self._storage)
         self._on_settled(attempt)
 
-    async def _find_family(self, attempt: Attempt, family: str) -> tuple[dict[str, DeploymentHandle], Weights]:
+    async def _find_family(self, attempt: Attempt, family: str) -> tuple[dict[str, DeploymentHandle], WeightFingerprints]:
         """Return a family's stages and their weights. Raises NotReadyError."""
         try:
             handles = self._stages.handles(family)

@@ -22,7 +22,7 @@ from ray.serve.handle import DeploymentHandle
 from aiprod_components.errors import WeightsChangedError
 from deployments.head.cluster import RAY, Cluster
 from deployments.head.last_answer import CachedHeadQuery
-from deployments.messages.weights import StageWeights, Weights
+from deployments.messages.weights import StageWeights, WeightFingerprints
 
 FAMILY_SECONDS = 10.0  # how long the family's fingerprint (source 1) is cached
 PUBLISHED_SECONDS = 1.0  # how long the published fingerprints (source 2) are cached
@@ -51,7 +51,7 @@ class KnownWeights:
         self._published: dict[str, StageWeights] = {}  # source 2, by stage
         self._refused: dict[str, tuple[float, str]] = {}  # source 3, by stage: the time of the refusal, and the fingerprint
 
-    async def fetch(self, handles: Mapping[str, DeploymentHandle]) -> Weights:
+    async def fetch(self, handles: Mapping[str, DeploymentHandle]) -> WeightFingerprints:
         """Refresh the sources whose cached values have expired, and return the weights of all stages."""
         if time.monotonic() - self._asked_at > FAMILY_SECONDS:
             self._fingerprint = await handles[stage_to_ask(handles)].fingerprint.remote(self._family)
@@ -76,9 +76,9 @@ class KnownWeights:
         if refusal.stage:
             self._refused[refusal.stage] = time.monotonic(), refusal.fingerprint
 
-    def of_family(self, fingerprint: str) -> Weights:
+    def of_family(self, fingerprint: str) -> WeightFingerprints:
         """Return the weights of all stages, given the family's fingerprint. Entries published under another one are ignored."""
         now = time.monotonic()
         own = {stage: weights.fingerprint for stage, weights in self._published.items() if weights.family == fingerprint}
         own |= {stage: refused for stage, (at, refused) in self._refused.items() if now - at <= REFUSAL_SECONDS}
-        return Weights(fingerprint, {stage: each for stage, each in own.items() if each != fingerprint})
+        return WeightFingerprints(fingerprint, {stage: each for stage, each in own.items() if each != fingerprint})

@@ -154,7 +154,7 @@ async def _end_of(response: Any) -> BaseException | None:
     Return the error if it could not be sent or has lost its replica. What a stage raises is its result, and ends the call that gets it.
     """
     try:
-        call = await getattr(response, ray_internals.accepted_call)()
+        call = await getattr(response, ray_internals.accepted_call_method)()
     except Exception as error:  # noqa: BLE001 - the call could not be sent; the caller raises this
         return error
     except asyncio.CancelledError:  # by Serve, before a replica took it

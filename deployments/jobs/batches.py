@@ -25,7 +25,7 @@ from sqlalchemy import ColumnElement, Connection, and_, bindparam, delete, func,
 from aiprod_components.errors import ConflictError, IdempotencyError, InvalidRequestError, NotFoundError, QueueFullError, Subcode, shown
 from deployments.jobs.db.clock import Clock
 from deployments.jobs.db.database import Database
-from deployments.jobs.files import INPUT, MONTH, FileStore, find_file
+from deployments.jobs.files import BATCH_INPUT_PURPOSE, MONTH, FileStore, find_file
 from deployments.jobs.pages import read_page
 from deployments.jobs.records import CANCELLED, COMPLETED, FINAL, IN_PROGRESS, QUEUED, Job
 from deployments.jobs.tables import batch_lines, batches, is_unfinished_batch, jobs
@@ -256,8 +256,8 @@ class BatchStore:
                     raise IdempotencyError(message, field="idempotency-key")
                 return known
             file = find_file(connection, new.tenant, new.input_file, field="input_file_id")
-            if file.purpose != INPUT:
-                message = f"file {file.id} has the purpose {file.purpose}; upload a file of requests with the purpose {INPUT}"
+            if file.purpose != BATCH_INPUT_PURPOSE:
+                message = f"file {file.id} has the purpose {file.purpose}; upload a file of requests with the purpose {BATCH_INPUT_PURPOSE}"
                 raise InvalidRequestError(message, field="input_file_id")
             self._files.check_room(new.tenant)  # since its results will be stored in any case
             if connection.scalars(select(func.count()).where(own, is_unfinished_batch)).one() >= self._max_live:

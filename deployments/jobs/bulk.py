@@ -139,7 +139,7 @@ class BulkChanges:
             return list(connection.scalars(newest_first))
 
     def _find_batches(self, selection: Selection) -> list[str]:
-        if not selection.names_only_owners:  # a batch's other lines may not match
+        if not selection.filters_only_by_owner:  # a batch's other lines may not match
             return []
         found = select(batches.c.id).where(is_unfinished_batch, batches.c.outcome.is_(None))
         if selection.tenant is not None:

@@ -63,7 +63,7 @@ from deployments.jobs.tables import (
 from deployments.jobs.transitions import build_update, run_update
 from deployments.jobs.work import stage_search_text
 from deployments.scheduling.job_priority import JobClass
-from deployments.scheduling.queue import Account, Candidate, ClassQueue, Slots, TenantTurn
+from deployments.scheduling.queue import Candidate, ClassQueue, Slots, TenantState, TenantTurn
 
 AT_ONCE = 16  # max jobs that a dispatcher claims per poll
 # Clients are shown their jobs' positions in the queue. In a long queue, these positions are estimated from a sample.
@@ -138,14 +138,14 @@ def read_queues(
     rows = connection.execute(_overview()).all()
     for row in rows:
         job_class = JobClass(row.job_class)
-        candidates = defaultdict[Account, list[Candidate]](list)
+        candidates = defaultdict[TenantState, list[Candidate]](list)
         if row.length and not row.is_paused and (free := slots.get(job_class)):
             families = tuple(sorted(free))
             front = _front(job_class, families, missing, limits.max_running, connection.dialect.name)
             lengths = {f"slots_{index}": min(free[family], AT_ONCE) for index, family in enumerate(families)}
             for tenant, weight, finish_tag, may_start, *job in connection.execute(front, lengths).all():
                 if tenant not in without:
-                    candidates[Account(tenant, weight, finish_tag, may_start)].append(Candidate(*job))
+                    candidates[TenantState(tenant, weight, finish_tag, may_start)].append(Candidate(*job))
         queues[job_class] = ClassQueue(row.length, row.virtual_time, row.last_finish_tag, candidates)
     return Queues(queues, has_batches=bool(rows[0].has_batches), is_paused=bool(rows[0].is_paused))
 
@@ -247,7 +247,7 @@ def _front(
     max_running: int,
     dialect: str,
 ) -> CompoundSelect[*tuple[Any, ...]]:
-    """Select the fields of Account and Candidate for each tenant's first `slots_N` jobs of family N."""
+    """Select the fields of TenantState and Candidate for each tenant's first `slots_N` jobs of family N."""
     backlogged = _backlogged_tenants(job_class)
     may_start = func.coalesce(tenants.c.max_running, max_running) - _running(backlogged.c.tenant, job_class)
     account = (

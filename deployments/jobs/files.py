@@ -19,8 +19,8 @@ from deployments.jobs.tables import batches, files, is_unfinished_batch
 from deployments.jobs.tenants import lock_tenant
 
 # The values of a file's `purpose` for a batch's input and output. A file with any other purpose is an image, a video or audio.
-INPUT = "batch"
-OUTPUT = "batch_output"
+BATCH_INPUT_PURPOSE = "batch"
+BATCH_OUTPUT_PURPOSE = "batch_output"
 MAX_FILES = 10_000  # per tenant
 # 30 days in seconds. This is the longest lifetime that a client may ask for.
 # It is also how long the record of an ended batch is kept, unless the batch's results never expire.
@@ -80,7 +80,7 @@ class FileStore:
         """
         with self._database.write() as connection:
             now = lock_tenant(connection, file.tenant)
-            if file.purpose != OUTPUT:
+            if file.purpose != BATCH_OUTPUT_PURPOSE:
                 self.check_room(file.tenant, file)
             added = insert(files).values(**vars(file), created_at=now, expires_at=now + kept_seconds).returning(*FILE_COLUMNS)
             return File(*connection.execute(added).one())

@@ -20,7 +20,7 @@ from deployments.jobs.db.clock import Clock
 from deployments.jobs.db.database import Database
 from deployments.jobs.tables import api_keys
 
-SECRET = re.compile(r"ap_[A-Za-z0-9_-]{43}")  # an API key's secret, the text that a client sends: 256 random bits in Base64
+KEY_SECRET_PATTERN = re.compile(r"ap_[A-Za-z0-9_-]{43}")  # an API key's secret, the text that a client sends: 256 random bits in Base64
 WEBHOOK_SECRET_PREFIX = "whsec_"
 PEPPER_BYTES = 32  # min length of the pepper
 
@@ -78,7 +78,7 @@ class KeyStore:
 
     def find(self, secret: str) -> KeyRecord | None:
         """Return the record of a valid key, or None if it is unknown, expired or revoked."""
-        if SECRET.fullmatch(secret) is None:
+        if KEY_SECRET_PATTERN.fullmatch(secret) is None:
             return None
         digest = self._hash(secret)
         with self._database.read() as connection:
@@ -90,7 +90,7 @@ class KeyStore:
 
     def find_tenants(self, secrets: Sequence[str]) -> Sequence[str | None]:
         """Return the tenant of each valid key, and None for any other."""
-        digests = [self._hash(secret) if SECRET.fullmatch(secret) else "" for secret in secrets]
+        digests = [self._hash(secret) if KEY_SECRET_PATTERN.fullmatch(secret) else "" for secret in secrets]
         found = select(api_keys.c.hash, api_keys.c.tenant).where(api_keys.c.hash.in_(set(digests)), *VALID)
         with self._database.read() as connection:
             tenants: dict[str, str] = {row.hash: row.tenant for row in connection.execute(found)}

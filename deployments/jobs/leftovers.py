@@ -19,7 +19,7 @@ from deployments.jobs.db.database import Database, Upsert
 from deployments.jobs.tables import leftovers
 
 # Insert a location, or renew its time if it is noted already.
-NOTE = Upsert(leftovers, lambda new: {"noted_at": new.noted_at}, noted_at=Clock())
+UPSERT_LOCATION = Upsert(leftovers, lambda new: {"noted_at": new.noted_at}, noted_at=Clock())
 
 
 class Leftovers:
@@ -33,7 +33,7 @@ class Leftovers:
         if locations:
             with self._database.write(durable=False) as connection:  # SQLite commits without waiting for the disk
                 # Sorted, so that two transactions lock the rows in the same order and cannot deadlock.
-                NOTE(connection, [{"location": location} for location in sorted(set(locations))])
+                UPSERT_LOCATION(connection, [{"location": location} for location in sorted(set(locations))])
 
     def find(self, locations: Collection[str]) -> set[str]:
         """Return those of the locations that are noted."""

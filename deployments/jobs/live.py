@@ -25,18 +25,18 @@ _has_work = jobs.c.work.is_not(None)  # false for jobs from older releases, whic
 _started = select(jobs.c.family, jobs.c.work, jobs.c.stages, jobs.c.progress, jobs.c.deadline).where(_has_work)
 # The number of queued jobs that have never been claimed, grouped by family, work and deadline.
 _new = select(jobs.c.family, jobs.c.work, func.count(), jobs.c.deadline).where(is_queued, _is_new, _has_work, ~is_paused)
-NEW = _new.group_by(jobs.c.family, jobs.c.work, jobs.c.deadline)
+NEW_JOB_COUNTS = _new.group_by(jobs.c.family, jobs.c.work, jobs.c.deadline)
 # The number of a batch's lines that were read from its file, but are deferred for a later try.
 _deferred = select(func.count()).where(batch_lines.c.batch == batches.c.id, batch_lines.c.place == DEFERRED).scalar_subquery()
 # For each deadline of a running batch: the number of lines that have no job yet, and the seconds until the deadline.
 # A line has no job yet if it has not been read (there are `total - taken` such lines), or if it is deferred.
-UNREAD = (
+UNREAD_LINE_COUNTS = (
     select(batches.c.deadline, func.sum(batches.c.total - batches.c.taken + _deferred), batches.c.deadline - Clock())
     .where(is_unfinished_batch, batches.c.outcome.is_(None), ~is_paused)
     .group_by(batches.c.deadline)
 )
-REQUEUED = _started.where(is_queued, ~_is_new, ~is_paused)  # jobs that are queued again after an attempt
-CLAIMED = _started.where(is_claimed)
+REQUEUED_JOBS = _started.where(is_queued, ~_is_new, ~is_paused)  # jobs that are queued again after an attempt
+CLAIMED_JOBS = _started.where(is_claimed)
 # The latest completed jobs. The parameter "at" is the time after which they completed, and "most" is their max number.
 COMPLETED_SINCE = (
     select(jobs.c.family, jobs.c.work, jobs.c.stages, jobs.c.completed_at)
@@ -97,13 +97,15 @@ class LiveJobs:
     def read(self) -> tuple[list[NewJobs], list[StartedJob]]:
         """Return the live jobs of all tenants. New ones may be thousands, so the database counts them by their work."""
         with self._database.read() as connection:
-            counted = [NewJobs(*row) for row in connection.execute(NEW)]
-            return counted, [StartedJob(*row) for started in (REQUEUED, CLAIMED) for row in connection.execute(started)]
+            counted = [NewJobs(*row) for row in connection.execute(NEW_JOB_COUNTS)]
+            return counted, [StartedJob(*row) for started in (REQUEUED_JOBS, CLAIMED_JOBS) for row in connection.execute(started)]
 
     def unread(self) -> dict[float, UnreadLines]:
         """Return what the batches in progress have not read, by their deadlines."""
         with self._database.read() as connection:
-            return {deadline: UnreadLines(int(lines), float(seconds)) for deadline, lines, seconds in connection.execute(UNREAD)}
+            return {
+                deadline: UnreadLines(int(lines), float(seconds)) for deadline, lines, seconds in connection.execute(UNREAD_LINE_COUNTS)
+            }
 
     def completed_since(self, at: float, *, limit: int) -> Sequence[CompletedJob]:
         """Return the latest jobs that were completed after this time, oldest first."""

@@ -14,7 +14,7 @@ from deployments.jobs.retries import can_be_retried
 from deployments.jobs.selection import Selection, error_code, is_live
 from deployments.jobs.store import shown_status
 from deployments.jobs.tables import is_claimed, is_failed, jobs, pause
-from deployments.jobs.tenants import HELD_TENANTS
+from deployments.jobs.tenants import PAUSED_TENANTS
 from deployments.jobs.transitions import JOB_COLUMNS
 
 # Pause the queue, by inserting the only row of the table `pause`, with the current time as `since`.
@@ -91,7 +91,7 @@ class Oversight:
             paused_at, claimed = connection.execute(TOTALS).one()
             tenants = [TenantJobs(**row) for row in connection.execute(BY_TENANT).mappings()]
             failures = [FailedJobs(**row) for row in connection.execute(BY_ERROR).mappings()]
-            held = sorted(connection.scalars(HELD_TENANTS))
+            held = sorted(connection.scalars(PAUSED_TENANTS))
         return Overview(paused_at, claimed, tenants, failures, held)
 
     def set_paused(self, is_paused: bool, act: NewAuditEntry) -> None:

@@ -85,7 +85,7 @@ class NewJob:
     idempotency_key: str | None = None
     body_hash: str | None = None
     traceparent: str | None = None  # W3C Trace Context: the trace, and the span of the request
-    work: str | None = None  # the work of its steps, from `work.to_text`
+    work: str | None = None  # the work of its steps, from `work.tasks_to_text`
     deadline: float | None = None  # its batch's deadline
     key_id: str | None = None
     end_user: str | None = None

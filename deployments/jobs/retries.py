@@ -36,23 +36,23 @@ REQUEUE_ENDED = build_update(
 )
 # `ended_jobs` and `ended_steps` are the tables for analytics. They get a job's rows when it ends, under the job's id.
 # These statements select the rows of the job `old`, for `_rename_analytics_rows`.
-RENAME_END = update(ended_jobs).where(ended_jobs.c.id == bindparam("old"))
-RENAME_STEPS = update(ended_steps).where(ended_steps.c.job == bindparam("old"))
+UPDATE_ENDED_JOB = update(ended_jobs).where(ended_jobs.c.id == bindparam("old"))
+UPDATE_ENDED_STEPS = update(ended_steps).where(ended_steps.c.job == bindparam("old"))
 
 
 def requeue_ended(connection: Connection, ids: Collection[str]) -> list[Job]:
     """Requeue those of the jobs that can be retried, and return them."""
-    if revived := run_update(connection, REQUEUE_ENDED, ids=list(ids)):
-        _rename_analytics_rows(connection, revived)
-        readmit(connection, revived)  # counts the jobs towards their tenants' limits again, and undoes their refunds
-    return revived
+    if requeued := run_update(connection, REQUEUE_ENDED, ids=list(ids)):
+        _rename_analytics_rows(connection, requeued)
+        readmit(connection, requeued)  # counts the jobs towards their tenants' limits again, and undoes their refunds
+    return requeued
 
 
-def _rename_analytics_rows(connection: Connection, revived: Sequence[Job]) -> None:
+def _rename_analytics_rows(connection: Connection, requeued: Sequence[Job]) -> None:
     """Change the id in each job's analytics rows to ID/VERSION. The job needs its plain id for new rows when it ends again.
 
     The renamed row keeps the failure and its GPU seconds. Its cost becomes 0, because the new row will have the cost.
     """
-    names = [{"old": job.id, "new": f"{job.id}/{job.version}"} for job in revived]
-    connection.execute(RENAME_END.values(id=bindparam("new"), cost=0.0), names)
-    connection.execute(RENAME_STEPS.values(job=bindparam("new")), names)
+    names = [{"old": job.id, "new": f"{job.id}/{job.version}"} for job in requeued]
+    connection.execute(UPDATE_ENDED_JOB.values(id=bindparam("new"), cost=0.0), names)
+    connection.execute(UPDATE_ENDED_STEPS.values(job=bindparam("new")), names)

@@ -48,12 +48,12 @@ class Selection:
     confirmed: Sequence[str] | None = None
 
     @property
-    def names_only_owners(self) -> bool:
+    def filters_only_by_owner(self) -> bool:
         """Whether no filter other than `tenant`, `key` and `confirmed` is set. Only then can whole batches be selected."""
         return self == Selection(tenant=self.tenant, key=self.key, confirmed=self.confirmed)
 
     def condition(self) -> ColumnElement[bool]:
-        equal = (
+        exact_filters = (
             (jobs.c.tenant, self.tenant),
             (jobs.c.key_id, self.key),
             (jobs.c.end_user, self.user),
@@ -61,7 +61,7 @@ class Selection:
             (jobs.c.pipeline, self.pipeline),
             (error_code, self.error),
         )
-        conditions = [column == value for column, value in equal if value is not None]
+        conditions = [column == value for column, value in exact_filters if value is not None]
         conditions += [jobs.c.id.in_(ids) for ids in (self.ids, self.confirmed) if ids is not None]
         if self.id is not None:
             conditions.append(jobs.c.id.startswith(self.id, autoescape=True))

@@ -42,7 +42,7 @@ from deployments.jobs.records import (
     StepReceipt,
 )
 from deployments.jobs.tables import is_claimed, is_paused, is_queued, jobs
-from deployments.jobs.tenants import HELD_TENANTS
+from deployments.jobs.tenants import PAUSED_TENANTS
 from deployments.jobs.transitions import (
     CLAIM_HOLDS,
     JOB_COLUMNS,
@@ -107,8 +107,8 @@ class JobStore:
         self._database = database
         self._limits = limits
         self._capacity = QueueCapacity(limits.max_queued_of_all)
-        self._to_dispatchers = Announcer(database, notifications.QUEUED)
-        self._to_watchers = Announcer(database, notifications.CHANGED)
+        self._to_dispatchers = Announcer(database, notifications.QUEUED_CHANNEL)
+        self._to_watchers = Announcer(database, notifications.CHANGED_CHANNEL)
         self._kept_seconds = None if retention_hours is None else min(retention_hours * 3600, MAX_RETENTION_SECONDS)
 
     def create(self, job: NewJob) -> tuple[Job, bool]:
@@ -198,7 +198,7 @@ class JobStore:
 
     def read_holds(self) -> Holds:
         with self._database.read() as connection:
-            return Holds(bool(connection.scalar(IS_PAUSED)), frozenset(connection.scalars(HELD_TENANTS)))
+            return Holds(bool(connection.scalar(IS_PAUSED)), frozenset(connection.scalars(PAUSED_TENANTS)))
 
     def poll_queue(
         self, slots: Slots, missing: frozenset[str], without: Collection[str] = (), max_jobs: int = claiming.AT_ONCE

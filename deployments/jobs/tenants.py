@@ -37,7 +37,7 @@ NEXT_TIME = {"last_created_at": later_of(tenants.c.last_created_at + MIN_GAP_SEC
 # Lock the tenant's row in `tenants` by writing NEXT_TIME into it. A missing row is created with the current time.
 LOCK = Upsert(tenants, lambda new: NEXT_TIME, returning=(tenants.c.last_created_at,), last_created_at=Clock())
 # Tenants that an operator has stopped from running jobs.
-HELD_TENANTS = select(tenants.c.tenant).where(tenants.c.max_running == 0)
+PAUSED_TENANTS = select(tenants.c.tenant).where(tenants.c.max_running == 0)
 
 
 def lock_tenant(connection: Connection, tenant: str) -> float:

@@ -17,7 +17,7 @@ class Task:
     family: str
     stage: str
     units: float  # the amount of compute; one unit is one token's pass through the denoiser
-    inputs: tuple[int, ...]  # indexes into `Graph.tasks` of the steps whose results this step takes
+    inputs: tuple[int, ...]  # indexes into `TaskGraph.tasks` of the steps whose results this step takes
     input_bytes: int  # total size of those results
 
     @property
@@ -27,7 +27,7 @@ class Task:
 
 
 @dataclass(frozen=True)
-class Graph:
+class TaskGraph:
     """The tasks of a request, each after its inputs; the last one returns the video."""
 
     family: str
@@ -35,7 +35,7 @@ class Graph:
     tasks: tuple[Task, ...]
 
 
-def graph_of(plan: Plan) -> Graph:
+def task_graph_of(plan: Plan) -> TaskGraph:
     """Return the compute that each step of a plan needs, and which steps feed which."""
     indices = {step.name: index for index, step in enumerate(plan.steps)}
     works = [plan.work_of(step) for step in plan.steps]
@@ -48,10 +48,10 @@ def graph_of(plan: Plan) -> Graph:
 
     # `token_cost` is what a token costs in the step's network, relative to the denoiser.
     units = [step.call.token_cost * work.network_calls * work.tokens for step, work in zip(plan.steps, works, strict=True)]
-    return Graph(plan.family, plan.pipeline, tuple(task(step, amount) for step, amount in zip(plan.steps, units, strict=True)))
+    return TaskGraph(plan.family, plan.pipeline, tuple(task(step, amount) for step, amount in zip(plan.steps, units, strict=True)))
 
 
-def to_text(graph: Graph) -> str:
+def tasks_to_text(graph: TaskGraph) -> str:
     """Return the text for a job's row. Jobs with equal work have equal texts, so that the database can group them."""
     stage_ids = [task.stage if task.family == graph.family else task.deployment for task in graph.tasks]
     return json.dumps(
@@ -59,11 +59,11 @@ def to_text(graph: Graph) -> str:
     )
 
 
-def from_text(family: str, text: str) -> tuple[Task, ...]:
+def tasks_from_text(family: str, text: str) -> tuple[Task, ...]:
     """Read the tasks from a job's row; their inputs are not stored."""
     return tuple(Task(step, *split_stage_id(stage_id, family=family), units, (), 0) for step, stage_id, units in json.loads(text))
 
 
 def stage_search_text(stage_id: str) -> str:
-    """Return a substring that the result of `to_text` contains exactly if one of its tasks has this `stage_id`. SQL searches for it."""
+    """Return a substring that `tasks_to_text` writes exactly if one of its tasks has this `stage_id`. SQL searches for it."""
     return f'",{json.dumps(stage_id)},'

@@ -36,11 +36,11 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-# Two files in the config's folder. To ask why the start is stuck, `aiprod serve` creates QUESTION_FILE. This process
+# Two files in the config's folder. To ask why the start is stuck, `aiprod serve` creates REASON_REQUEST_FILE. This process
 # then writes the answer into REASON_FILE.
-QUESTION_FILE = "question"
+REASON_REQUEST_FILE = "question"
 REASON_FILE = "reason"
-LOGS = "logs"  # also in the config's folder: a symlink to Ray's logs, once Ray runs
+LOGS_LINK = "logs"  # also in the config's folder: a symlink to Ray's logs, once Ray runs
 # Advice for when the config needs more resources than the machine has.
 DOES_NOT_FIT_HINT = "name a config that fits this machine, or have one made with: aiprod serve --model NAME --weights FOLDER"
 # Advice for when the start is stuck for no known cause.
@@ -190,7 +190,7 @@ def _last_line(message: str) -> str:
 
 def _answer_question(folder: Path) -> None:
     """Write what is not ready once that is asked."""
-    while not (folder / QUESTION_FILE).exists():
+    while not (folder / REASON_REQUEST_FILE).exists():
         time.sleep(0.5)
     import ray
     from ray import serve
@@ -201,7 +201,7 @@ def _answer_question(folder: Path) -> None:
 
 
 def _find_cause(folder: Path) -> str:
-    return describe_failed_worker(folder / LOGS) or BUSY_HINT
+    return describe_failed_worker(folder / LOGS_LINK) or BUSY_HINT
 
 
 def _write_reason(folder: Path, text: str) -> None:
@@ -237,7 +237,7 @@ def main() -> None:
         settings = yaml.safe_load(Path(config).read_text(encoding="utf-8"))
         gpus = 1 if is_apple_silicon() else None  # Ray asks a system tool, and counts none when that takes more than 5 s
         logs = start_ray(dashboard="--dashboard" in options, num_gpus=gpus)
-        (beside / LOGS).symlink_to(logs)
+        (beside / LOGS_LINK).symlink_to(logs)
         if "--dashboard" in options:
             threading.Thread(target=_share_targets, args=[logs.parents[1] / PROMETHEUS_TARGETS_FILE.name], daemon=True).start()
         if errors := list(lacking_resources(ServeConfig(settings), ray.cluster_resources())):

@@ -20,7 +20,9 @@ from aiprod_components.tensors import AudioLatents, Latents, OpticalFlow, Prompt
 from deployments.messages.envelope import Envelope, TensorBytes
 
 # The classes of result that can be stored, by name. A finished video is not among them: it is stored as a media file.
-KINDS: dict[str, type] = {kind.__name__: kind for kind in (PromptEmbeds, Latents, AudioLatents, Waveform, OpticalFlow, TensorTree, str)}
+STORABLE_CLASSES: dict[str, type] = {
+    kind.__name__: kind for kind in (PromptEmbeds, Latents, AudioLatents, Waveform, OpticalFlow, TensorTree, str)
+}
 # The supported dtypes, with their names in safetensors.
 DTYPES: dict[str, torch.dtype] = {
     "F64": torch.float64,
@@ -41,7 +43,7 @@ def to_bytes(envelope: Envelope) -> memoryview:
     Each tensor is copied only once, and without the GIL. The result travels to the next stage meanwhile, and must not be slowed.
     Raises KeyError for a type of value that cannot be stored.
     """
-    kind = KINDS[envelope.kind.__name__].__name__  # the lookup raises the KeyError for an unsupported class
+    kind = STORABLE_CLASSES[envelope.kind.__name__].__name__  # the lookup raises the KeyError for an unsupported class
     tensors = {name: part for name, part in envelope.parts.items() if isinstance(part, TensorBytes)}
     # Describe what safetensors cannot express. "orders" has each tensor's dimensions, from the largest stride to the
     # smallest. "shapes" has the original shapes, and "values" has the fields that are not tensors.
@@ -81,7 +83,7 @@ def from_bytes(data: bytes | memoryview) -> Envelope:
         if metadata.get("crc32") not in (None, _checksum(metadata["aiprod"], parts.values())):  # None: an older version wrote it
             raise ValueError("the file is damaged")
         parts |= description["values"]
-        kind = KINDS[description["kind"]]
+        kind = STORABLE_CLASSES[description["kind"]]
         ordered = {f.name: parts[f.name] for f in fields(kind)} if kind is not str else parts
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise MissingArtifactError(f"the kept result of a step cannot be read ({type(error).__name__})") from error

@@ -28,7 +28,7 @@ async def await_thread[T](work: Future[T], *, on_cancel: Callable[[], None]) -> 
     return waiting.result()
 
 
-def fail_if_pending(answer: Future[Any], error: Exception) -> None:
+def fail_if_pending(future: Future[Any], error: Exception) -> None:
     """Set `error` as the future's exception, unless another thread has already completed or cancelled the future."""
     with suppress(InvalidStateError):
-        answer.set_exception(error)
+        future.set_exception(error)

@@ -5,7 +5,7 @@ Weights are identified by a hash, their fingerprint. Fingerprints are stored in 
 
 - Each replica publishes the fingerprints of its loaded weights in Ray's key-value store (`StageWeights`). Asking the
   replica instead would be slow, because the request would wait behind the replica's work.
-- A job's row in the database records the fingerprints that the job was planned for (`Weights`).
+- A job's row in the database records the fingerprints that the job was planned for (`WeightFingerprints`).
 """
 
 import json
@@ -17,7 +17,7 @@ from deployments.messages import head_store
 
 
 @dataclass(frozen=True)
-class Weights:
+class WeightFingerprints:
     """Holds the fingerprints of the weights that a job uses.
 
     Most stages use the weights of the job's family. `own` has the fingerprints of the stages that do not, by `stage_id`.
@@ -31,7 +31,7 @@ class Weights:
         """Return the fingerprint of the weights that a stage uses."""
         return self.own.get(stage_id, self.family)
 
-    def with_other_family(self, other: str, weights: "Weights", *, stages: Iterable[str]) -> "Weights":
+    def with_other_family(self, other: str, weights: "WeightFingerprints", *, stages: Iterable[str]) -> "WeightFingerprints":
         """Return a copy that also has the fingerprints of the `stages` that the job uses from a second family.
 
         `other` is that family's name, and `weights` holds that family's fingerprints.
@@ -43,7 +43,7 @@ class Weights:
         return json.dumps(asdict(self), sort_keys=True) if self.own else self.family
 
     @classmethod
-    def from_text(cls, text: str) -> "Weights":
+    def from_text(cls, text: str) -> "WeightFingerprints":
         return cls(**json.loads(text)) if text.startswith("{") else cls(text)
 
 

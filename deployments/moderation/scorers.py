@@ -44,7 +44,7 @@ class Scores(BaseModel, strict=True):
     category_applied_input_types: dict[str, list[str]] | None = None
 
 
-class _Answer(BaseModel):
+class _ModerationResponse(BaseModel):
     """The response of the moderations API to one input."""
 
     results: list[Scores] = Field(min_length=1, max_length=1)
@@ -160,7 +160,7 @@ class ServerScorer:
         try:
             async with asyncio.timeout(self._args.timeout_s):
                 answer = await self._http.post("moderations", json=body)
-            (scores,) = _Answer.model_validate_json(answer.raise_for_status().content).results
+            (scores,) = _ModerationResponse.model_validate_json(answer.raise_for_status().content).results
         except TimeoutError as error:
             raise _no_verdict(f"did not answer within {self._args.timeout_s:g} s") from error
         except httpx2.HTTPStatusError as error:

@@ -30,7 +30,7 @@ class Health:
     The replica adds functions to the list `probes`. Each probe returns an error message, or None if all is well.
     Probes run for each call and each step, so they must be as cheap as reading a value.
 
-    `check_for_hang` is called every `period` seconds while there is work. Serve's own health checks are not enough,
+    `check_for_hang` is called every `hang_check_seconds` while there is work. Serve's own health checks are not enough,
     because they pause while Serve updates a replica.
 
     `refuse_work` is called once, when the replica breaks, with the reason. It may be called from any thread.
@@ -38,7 +38,7 @@ class Health:
 
     def __init__(self, name: str, *, check_for_hang: Callable[[], None], refuse_work: Callable[[str], None]) -> None:
         self.probes = list[Callable[[], str | None]]()
-        self.period = POLL_SECONDS
+        self.hang_check_seconds = POLL_SECONDS
         self._name = name
         self._check_for_hang = check_for_hang
         self._refuse_work = refuse_work
@@ -46,7 +46,7 @@ class Health:
         self._reason: str | None = None  # why the replica is broken
         self._update: asyncio.Event | None = None  # exists during a weight update, and is set when the update ends
         # One future for each call in progress. A weight update waits for all of these futures.
-        self._answers = set[asyncio.Future[None]]()
+        self._calls_in_progress = set[asyncio.Future[None]]()
         self._watched = 0  # the number of open `with self.watching()` blocks; `_timer` checks for hangs while there are any
         self._timer: asyncio.TimerHandle | None = None
 
@@ -84,22 +84,22 @@ class Health:
         while self.state is State.UPDATING and self._update is not None:
             await self._update.wait()
         self.refuse_if_broken()
-        answered = asyncio.get_running_loop().create_future()
-        self._answers.add(answered)
+        call_ended = asyncio.get_running_loop().create_future()
+        self._calls_in_progress.add(call_ended)
         try:
             with self.watching():
                 yield
         finally:
-            self._answers.discard(answered)
-            answered.set_result(None)
+            self._calls_in_progress.discard(call_ended)
+            call_ended.set_result(None)
 
     @asynccontextmanager
     async def updating(self) -> AsyncIterator[None]:
         """Surround an exchange of weights. It begins once the calls that are here have been answered, since they hold the old ones."""
         self._update = ended = asyncio.Event()
         try:
-            if self._answers:
-                await asyncio.wait(self._answers)
+            if self._calls_in_progress:
+                await asyncio.wait(self._calls_in_progress)
             yield
         finally:
             self._update = None
@@ -121,7 +121,7 @@ class Health:
 
     def _set_timer(self) -> None:
         # In a context of its own, or the log would name the job of the first call.
-        self._timer = asyncio.get_running_loop().call_later(self.period, self._on_timer, context=Context())
+        self._timer = asyncio.get_running_loop().call_later(self.hang_check_seconds, self._on_timer, context=Context())
 
     def _on_timer(self) -> None:
         self._set_timer()

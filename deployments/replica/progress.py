@@ -17,7 +17,7 @@ REPORT_SECONDS = 0.5  # min interval between two reports of one call
 # or by MAX_SECONDS if that comes first. For example, after a report at 20 s of compute time, the next is due at 22 s.
 REPORT_FRACTION = 0.1
 MAX_SECONDS = 5.0
-MAX_MARKS = 8  # for tracing, a call's steps are grouped into at most this many spans, which are called "marks"
+MAX_STEP_RANGES = 8  # for tracing, a call's steps are grouped into at most this many ranges, each with one span
 
 
 class CallProgress:
@@ -43,12 +43,12 @@ class CallProgress:
         self._count_step = count_step
         self._stopped = threading.Event()
         self.is_watched = is_watched
-        self.worked: Callable[[], float] = lambda: 0.0  # returns the call's compute time in seconds; `CallRun` sets it
+        self.compute_seconds: Callable[[], float] = lambda: 0.0  # returns the call's compute time in seconds; `CallRun` sets it
         self._reported_at = time.monotonic()
-        self._reported_work = 0.0  # the compute time in seconds at the last report
-        self.marks: list[tuple[int, int, int, float]] = []  # each is (first step, last step, total steps, end time)
-        self._first = 1  # the first step of the next mark
-        self.batches: list[int] = []  # the batch size of each sampler step
+        self._reported_compute_seconds = 0.0  # the compute time in seconds at the last report
+        self.step_ranges: list[tuple[int, int, int, float]] = []  # each is (first step, last step, total steps, end time)
+        self._first = 1  # the first step of the next range
+        self.batch_sizes: list[int] = []  # the batch size of each sampler step
         self.ranks: list[int] = []  # in a multi-GPU replica, the number of ranks that computed each sampler step
         self.fraction_left = 1.0  # the fraction of the call's steps that have yet to run
 
@@ -67,7 +67,7 @@ class CallProgress:
 
     def record_step(self, preview: Preview, *, batch_size: int = 1, ranks: int = 0) -> None:
         """Record a sampler step with its batch size, and make a preview if one is due. Call it before `advance`."""
-        self.batches.append(batch_size)
+        self.batch_sizes.append(batch_size)
         if ranks:
             self.ranks.append(ranks)
         if self.is_watched and self._is_due and (frames := preview()) is not None:
@@ -77,14 +77,14 @@ class CallProgress:
         self._count_step()
         if total:
             self.fraction_left = 1 - done / total
-        is_new = not self.marks or self.marks[-1][1] != done  # what waits for another server says the same again and again
-        if total and is_new and done * MAX_MARKS // total > (done - 1) * MAX_MARKS // total:
-            self.marks.append((self._first, done, total, time.time()))
+        is_new = not self.step_ranges or self.step_ranges[-1][1] != done  # what waits for another server says the same again and again
+        if total and is_new and done * MAX_STEP_RANGES // total > (done - 1) * MAX_STEP_RANGES // total:
+            self.step_ranges.append((self._first, done, total, time.time()))
             self._first = done + 1
         self.check(f"after step {done} of {total}")
         if self._report is not None and self._is_due:
             self._reported_at = time.monotonic()
-            self._reported_work = self.worked()
+            self._reported_compute_seconds = self.compute_seconds()
             self._report(done=done, total=total)
 
     @property
@@ -92,4 +92,6 @@ class CallProgress:
         """Whether the next step will be reported."""
         if self.is_watched:
             return self._report is not None and time.monotonic() - self._reported_at >= REPORT_SECONDS
-        return self.worked() - self._reported_work >= min(max(REPORT_SECONDS, REPORT_FRACTION * self._reported_work), MAX_SECONDS)
+        return self.compute_seconds() - self._reported_compute_seconds >= min(
+            max(REPORT_SECONDS, REPORT_FRACTION * self._reported_compute_seconds), MAX_SECONDS
+        )

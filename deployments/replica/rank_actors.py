@@ -28,7 +28,7 @@ from deployments.local.start_progress import reporting_progress
 from deployments.replica.gpu.device import granted_device
 
 
-def ranks_here() -> Ranks | None:
+def replica_ranks() -> Ranks | None:
     """Describe this replica's ranks, one for each bundle of its placement group. Return None if it has a single rank.
 
     Raises ConfigError if the placement strategy could spread the ranks over several nodes.

@@ -30,7 +30,7 @@ from deployments.jobs.spans import claim_fields
 from deployments.messages.envelope import Envelope
 from deployments.messages.orders import CachedStep, Order
 from deployments.messages.weights import StageWeights
-from deployments.replica.execution.call_run import CallRun, Inputs, Resources
+from deployments.replica.execution.call_run import CallRun, Inputs, ReplicaResources
 from deployments.replica.execution.cpu_threads import yield_to_later_stages
 from deployments.replica.execution.stage_thread import StageThread
 from deployments.replica.execution.suspects import Isolation
@@ -41,7 +41,7 @@ from deployments.replica.gpu.residency import GPU
 from deployments.replica.health import POLL_SECONDS, State
 from deployments.replica.loader import load_stages
 from deployments.replica.preset_prompts import PresetPrompts
-from deployments.replica.rank_actors import ranks_here
+from deployments.replica.rank_actors import replica_ranks
 from deployments.replica.weight_swap import SwappableStage
 from deployments.scheduling.routing import Load
 from deployments.start_retries import STILL_COPYING_ERRORS, call_with_retries
@@ -77,7 +77,7 @@ class Replica:
         self._name = name
         self._replica = replica_id()
         device = granted_device()  # the GPU that Ray has assigned to this replica, or the CPU
-        ranks = ranks_here()  # None unless the replica spans several GPUs
+        ranks = replica_ranks()  # None unless the replica spans several GPUs
         rank_count = 1 if ranks is None else ranks.count
         # A replica may use the same fraction of the machine's RAM as it has of the machine's GPUs. Only this process (rank 0)
         # offloads weights to RAM, so it gets the fractions of all ranks.
@@ -104,7 +104,9 @@ class Replica:
         if not self._gpus and configured is not None and configured.threads == "auto":
             self._thread.submit(yield_to_later_stages, [stage.name for stage in self._stages])
         self._steps = _StepCounter()
-        self._resources = Resources(self._replica, self._gpus, self._thread, cluster.peer(DISPATCHER), self._presets, self._steps.add)
+        self._resources = ReplicaResources(
+            self._replica, self._gpus, self._thread, cluster.peer(DISPATCHER), self._presets, self._steps.add
+        )
         self._health = self._thread.health
         # A stage that has failed breaks the replica.
         self._health.probes += [partial(getattr, stage, "failure") for stage in self._stages]
@@ -215,7 +217,7 @@ class Replica:
         self._thread.watchdog.config = config
         self._thread.host.limit(config.host_bytes)
         self._thread.set_threads(config.threads)
-        self._health.period = min(POLL_SECONDS, config.hung_seconds / 2)
+        self._health.hang_check_seconds = min(POLL_SECONDS, config.hung_seconds / 2)
 
     async def apply_config(self, config: StageConfig) -> None:
         """Do the work that a config asks for: encode its new prompts, one between two steps."""

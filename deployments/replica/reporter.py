@@ -24,13 +24,13 @@ from aiprod_components.media.output.previews import encode_preview
 from deployments.head.peer import PeerDeployment
 from deployments.messages.orders import ForJob, Report, Wanted
 from deployments.replica.progress import CallProgress
-from deployments.replica.result_cache import Content
+from deployments.replica.result_cache import MakeContent
 from deployments.storage.artifacts import preview_key
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-ANSWER_SECONDS = 10.0  # timeout for the dispatcher to accept a report
+REPORT_TIMEOUT_SECONDS = 10.0  # timeout for the dispatcher to accept a report
 MIN_REPORTED_SECONDS = 0.5  # a step that takes less than this sends no report of its own
 
 
@@ -49,7 +49,7 @@ class JobReporter:
         *,
         step: str,
         stage: str,
-        write: Callable[[str, str, Content], Future[None]],
+        write: Callable[[str, str, MakeContent], Future[None]],
         count_step: Callable[[], None],
         dispatcher: PeerDeployment,
     ) -> None:
@@ -150,13 +150,13 @@ class JobReporter:
             asking.close()
             return False
         try:
-            return answer.result(2 * ANSWER_SECONDS)
+            return answer.result(2 * REPORT_TIMEOUT_SECONDS)
         except CancelledError, TimeoutError:
             return False
 
     async def _ask(self) -> bool:
         try:
-            async with asyncio.timeout(ANSWER_SECONDS):
+            async with asyncio.timeout(REPORT_TIMEOUT_SECONDS):
                 return await (await self._dispatcher.handle()).is_over.remote(self._job.claim.id)
         except RayError, RayServeException, TimeoutError:
             return False
@@ -167,7 +167,7 @@ class JobReporter:
         self._previews += 1
 
     def _send_progress(self, *, done: int, total: int) -> None:
-        report = self._report(done=done, total=total, worked=self.progress.worked())
+        report = self._report(done=done, total=total, worked=self.progress.compute_seconds())
         self._loop.call_soon_threadsafe(self._send, report)
 
     def _report(self, **what: Any) -> Report:
@@ -188,7 +188,7 @@ class JobReporter:
         if self._preview is not None and not self._preview.done():  # clients and the moderator read it when they hear of it
             await asyncio.wait([asyncio.wrap_future(self._preview)], timeout=MIN_REPORTED_SECONDS)
         try:
-            async with asyncio.timeout(ANSWER_SECONDS):
+            async with asyncio.timeout(REPORT_TIMEOUT_SECONDS):
                 wanted = await (await self._dispatcher.handle()).report.remote(*reports)
         except (RayError, RayServeException, TimeoutError) as error:
             # Progress comes again with the next report; a stored result is also found in the artifact store by the job's next attempt.

@@ -14,7 +14,7 @@ from aiprod_components.errors import MissingArtifactError, UnavailableError
 from aiprod_components.tensors import PromptEmbeds
 from deployments.messages.envelope import LARGE_BYTES, Envelope
 from deployments.messages.orders import CachedStep, ForJob
-from deployments.messages.step_file import KINDS, from_bytes, to_bytes
+from deployments.messages.step_file import STORABLE_CLASSES, from_bytes, to_bytes
 from deployments.replica.execution.host_threads import plain_threads
 from deployments.storage.artifacts import ArtifactStore
 from deployments.telemetry.logs import logger
@@ -32,7 +32,7 @@ MAX_UNWRITTEN_BYTES = 500_000_000  # while more bytes than this wait to be writt
 MEMORY_BYTES = 128_000_000  # size of the cache in RAM (`ResultMemory`)
 ENTRY_BYTES = 2_000  # overhead of each entry of that cache: the key, the envelope and Python's own objects
 
-Content = Callable[[], bytes | memoryview]  # returns a file's content; it is called in the thread that writes the file
+MakeContent = Callable[[], bytes | memoryview]  # returns a file's content; it is called in the thread that writes the file
 
 
 def is_worth_storing(envelope: Envelope, *, seconds: float, is_needed: bool = False) -> bool:
@@ -40,9 +40,9 @@ def is_worth_storing(envelope: Envelope, *, seconds: float, is_needed: bool = Fa
 
     A result is worth storing if computing it took longer than storing it would. Set `is_needed` to skip that comparison,
     as for a draft that will be finished later. A result is never stored if a cache file cannot hold its type.
-    `KINDS` names the types that a file can hold.
+    `STORABLE_CLASSES` names the types that a file can hold.
     """
-    return envelope.kind.__name__ in KINDS and (is_needed or seconds > FILE_SECONDS + envelope.nbytes / BYTES_PER_SECOND)
+    return envelope.kind.__name__ in STORABLE_CLASSES and (is_needed or seconds > FILE_SECONDS + envelope.nbytes / BYTES_PER_SECOND)
 
 
 class ResultCache:
@@ -58,7 +58,7 @@ class ResultCache:
         # The thread that writes previews and sampler checkpoints. Each such file replaces the previous one, and a single
         # thread keeps those writes in order.
         self._writer = plain_threads("previews-and-states", 1)
-        self._newest: dict[tuple[str, str], Content] = {}  # the latest content that waits for `_writer`, by store URL and key
+        self._newest: dict[tuple[str, str], MakeContent] = {}  # the latest content that waits for `_writer`, by store URL and key
         self._unwritten_bytes = 0
         self._lock = threading.Lock()
 
@@ -123,7 +123,7 @@ class ResultCache:
             return len(data)
         return len(data) if self._put(job.artifacts, job.location, data) else 0
 
-    def put_later(self, artifacts: str, key: str, content: Content) -> Future[None]:
+    def put_later(self, artifacts: str, key: str, content: MakeContent) -> Future[None]:
         """Write a file that may be lost, without making the caller wait. It replaces one of that key that still waits."""
         self._newest[artifacts, key] = content
         return self._writer.submit(self._put_newest, artifacts, key)

@@ -13,7 +13,7 @@ from contextlib import suppress
 from aiprod_components.errors import StorageFullError
 from deployments.failures import Failure, failure_of
 from deployments.jobs.pages import purge_cursors
-from deployments.results.index import STEPS, Key, ResultIndex
+from deployments.results.index import STEPS_PREFIX, Key, ResultIndex
 from deployments.storage.artifacts import BATCH_FILES, JOB_ID, batch_file_key, job_folder, step_key
 from deployments.storage.stores import Storage
 from deployments.telemetry.logs import logger
@@ -107,7 +107,7 @@ class Eraser:
         storage = self._storage
         artifacts = storage.artifacts
         videos = filter(JOB_ID.fullmatch, self._next_videos())
-        artifacts.delete_abandoned([*map(job_folder, videos), STEPS, BATCH_FILES])
+        artifacts.delete_abandoned([*map(job_folder, videos), STEPS_PREFIX, BATCH_FILES])
         storage.database.run_deletion(purge_cursors, storage.database)
         storage.database.run_deletion(storage.batches.purge)
         artifacts.delete(*storage.database.run_deletion(self._purge_files))
@@ -138,7 +138,7 @@ class Eraser:
         """Remove the files without a row at the places that were noted before the last clearing, or long ago."""
         storage = self._storage
         leftovers = storage.leftovers
-        steps = set(storage.artifacts.keys_under(STEPS))
+        steps = set(storage.artifacts.keys_under(STEPS_PREFIX))
         until = max(self._cleared_at, leftovers.read_clock() - LEFTOVER_SECONDS)
         while due := leftovers.read_due(until, ROWS_AT_ONCE):
             self._delete_unnamed(due, steps)
@@ -155,7 +155,7 @@ class Eraser:
         storage.artifacts.delete_under(*(prefix for prefix, job in job_of.items() if job in gone))
         file_ids = [location.rpartition("/")[2] for location in locations if location.startswith(BATCH_FILES)]
         storage.artifacts.delete(*map(batch_file_key, storage.files.missing_among(file_ids)))
-        results = {file for location in locations if location.startswith(STEPS) for file in Key.of_file(location).files}
+        results = {file for location in locations if location.startswith(STEPS_PREFIX) for file in Key.of_file(location).files}
         orphans = self._index.find_orphans(results & steps)
         storage.artifacts.delete(*orphans)
         steps -= orphans

@@ -25,7 +25,7 @@ from deployments.jobs.tables import result_owners as owners
 from deployments.storage.artifacts import job_folder, state_key, step_key
 
 # Results under this prefix of the artifact store may have several owners. Any other result is in the folder of its one job.
-STEPS = "steps/"
+STEPS_PREFIX = "steps/"
 LAST_CHARACTER = "\U0010ffff"  # the last Unicode character: keys that start with a prefix sort below prefix + LAST_CHARACTER
 # A result without an owner is kept for this long after its last use.
 # During an upgrade, an older release of AIPROD may be reading the result, and such a release records no owners.
@@ -50,7 +50,7 @@ class Key(NamedTuple):
     @classmethod
     def of_file(cls, location: str) -> "Key":
         """Return the key for the location of a result, or of its sampler checkpoint, which ends with `.state`."""
-        scope, _, name = location.removeprefix(STEPS).partition("/")
+        scope, _, name = location.removeprefix(STEPS_PREFIX).partition("/")
         return cls(scope, name.removesuffix(".state"))
 
     @property
@@ -91,7 +91,7 @@ _has_owner = exists().where(owns_result)
 _is_idle = kept_steps.c.used_at <= Clock() - bindparam("idle_seconds")
 # A result can be evicted if it counts towards the cache and no owner holds it. Without any owner, it must be idle too.
 _is_evictable = and_(kept_steps.c.bytes > 0, ~exists().where(owns_result, _holds), or_(_is_idle, _has_owner))
-_is_ownerless = and_(_has_prefix(STEPS), _is_idle, ~_has_owner)
+_is_ownerless = and_(_has_prefix(STEPS_PREFIX), _is_idle, ~_has_owner)
 _other = owners.alias("other")
 _is_shared = exists().where(_other.c.scope == owners.c.scope, _other.c.identity == owners.c.identity, _other.c.role != Role.RELEASED)
 _owned = select(*_key, kept_steps.c.location, kept_steps.c.bytes, kept_steps.c.meta).join_from(owners, kept_steps, owns_result)
@@ -208,7 +208,7 @@ class ResultIndex:
 
     def drop_ownerless_in(self, scope: str, limit: int) -> list[str]:
         """Drop at most `limit` of a scope's results that no job owns, even if an older release has just used them."""
-        which = and_(kept_steps.c.scope == scope, _has_prefix(STEPS), ~_has_owner)
+        which = and_(kept_steps.c.scope == scope, _has_prefix(STEPS_PREFIX), ~_has_owner)
         return self._drop_oldest(which, limit, enough_bytes=float("inf"))
 
     def _drop_oldest(self, which: ColumnElement[bool], limit: int, *, enough_bytes: float) -> list[str]:
@@ -231,7 +231,7 @@ class ResultIndex:
             return {key for key in keys if connection.scalar(IS_OWNED, _name(key))}
 
     def find_orphans(self, locations: Collection[str]) -> set[str]:
-        """Return those files below STEPS that are not indexed, and that neither a live job nor a draft owns."""
+        """Return those files below STEPS_PREFIX that are not indexed, and that neither a live job nor a draft owns."""
         with self._database.read() as connection:
             indexed = set(connection.scalars(select(kept_steps.c.location).where(_at), {"locations": list(locations)}))
             return {file for file in set(locations) - indexed if not connection.scalar(IS_HELD, _name(Key.of_file(file)))}
@@ -244,7 +244,7 @@ class ResultIndex:
 
     def _disown_ended(self, connection: Connection, dropped: Collection[str]) -> None:
         """Take dropped results from their ended owners: one that is made again is not what their videos were made from."""
-        if keys := [Key.of_file(location) for location in dropped if location.startswith(STEPS)]:
+        if keys := [Key.of_file(location) for location in dropped if location.startswith(STEPS_PREFIX)]:
             connection.execute(DISOWN_ENDED, _named(keys))
             self._leftovers.note([step_key(*key) for key in keys])
 

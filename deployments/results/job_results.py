@@ -13,13 +13,13 @@ from aiprod_components.plan import Plan, Step, identify, uses_uploads
 from deployments.config.settings import ApiArgs
 from deployments.jobs.records import STREAM_BROKEN, Claim, Job
 from deployments.messages.orders import ForDraft
-from deployments.messages.weights import Weights
-from deployments.results.index import STEPS, CachedResult, Key, ResultIndex, Role, tenant_scope
+from deployments.messages.weights import WeightFingerprints
+from deployments.results.index import STEPS_PREFIX, CachedResult, Key, ResultIndex, Role, tenant_scope
 from deployments.results.seen import needs_sampling
 from deployments.storage.artifacts import part_key, step_key
 from deployments.storage.stores import Storage
 
-SHARED = "shared"  # a cache key's scope says who may reuse the result; this scope allows every tenant
+SHARED_SCOPE = "shared"  # a cache key's scope says who may reuse the result; this scope allows every tenant
 # Warnings for the client, when stored results that a job should continue from are gone or out of date.
 DRAFT_CHANGED_WARNING = (
     "this video does not go on from draft {}, and may look different: the model, a LoRA or the server has changed since, or the draft's "
@@ -44,7 +44,7 @@ class JobResults:
     """
 
     def __init__(
-        self, job: Job, plan: Plan, weights: Weights, *, args: ApiArgs, storage: Storage, source_chunks: Sequence[str] = ()
+        self, job: Job, plan: Plan, weights: WeightFingerprints, *, args: ApiArgs, storage: Storage, source_chunks: Sequence[str] = ()
     ) -> None:
         self.job = job
         self.plan = plan
@@ -72,7 +72,7 @@ class JobResults:
     def _compute_cache_keys(self, plan: Plan, args: ApiArgs) -> dict[str, Key]:
         """Return the cache key of each step. Results that depend on an upload are never shared with other tenants."""
         private_scope = tenant_scope(self.job.tenant)
-        text_scope = SHARED if args.cache.share_prompts else private_scope  # for results that depend on no upload
+        text_scope = SHARED_SCOPE if args.cache.share_prompts else private_scope  # for results that depend on no upload
         scopes = {name: private_scope if has_upload else text_scope for name, has_upload in uses_uploads(plan).items()}
         scopes |= dict.fromkeys(self._parts, self.job.id)
         # We cannot tell when a remote server gets new weights. So its results are reused only for the same video.
@@ -199,5 +199,5 @@ class JobResults:
     def forget(self, location: str) -> None:
         """Drop a result that is gone or damaged, so that it is made again. A video's files stay: they are its job's."""
         self._index.forget([location])
-        if location.startswith(STEPS):
+        if location.startswith(STEPS_PREFIX):
             self._storage.artifacts.delete(location)

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from deployments.results.erasure import select_in_groups
-from deployments.results.index import STEPS, Key, ResultIndex
+from deployments.results.index import STEPS_PREFIX, Key, ResultIndex
 from deployments.storage.artifacts import BATCH_FILES, JOB_ID, OWN_KEY, batch_file_key, job_folder, step_key, upload_folder
 from deployments.storage.stores import Storage
 
@@ -53,7 +53,7 @@ def find_unknown(storage: Storage) -> UnknownFiles:
     return UnknownFiles(
         videos=select_in_groups(filter(JOB_ID.fullmatch, artifacts.folders("videos")), choose_videos),
         files=select_in_groups(filter(OWN_KEY.fullmatch, artifacts.keys_under(BATCH_FILES)), choose_files),
-        results=select_in_groups(filter(OWN_KEY.fullmatch, artifacts.keys_under(STEPS)), choose_results),
+        results=select_in_groups(filter(OWN_KEY.fullmatch, artifacts.keys_under(STEPS_PREFIX)), choose_results),
     )
 
 

@@ -13,11 +13,11 @@ from deployments.scheduling.state import Device, History
 
 @dataclass(frozen=True, eq=False)
 class _Waiter:
-    """A task that waits at the gate. It implements `state.Waiting`, so that the policy can rank it like a call."""
+    """A task that waits at the gate. It implements `state.WaitingCall`, so that the policy can rank it like a call."""
 
     priority: JobPriority
     since: float  # time of arrival, by the monotonic clock
-    expected: float  # the task's cost; the policy treats it as seconds of work
+    expected_seconds: float  # the task's cost; the policy treats it as seconds of work
     size: int  # the number of slots that the task occupies
     admitted: asyncio.Event = field(default_factory=asyncio.Event)
     job: Hashable = field(default_factory=object)  # unique, so each task counts as a job of its own
@@ -77,7 +77,7 @@ class Gate:
             (first, *_), history = choose(self._waiters, self._history, Device(), now=now)
             if self._inside and self._inside + first.size > self._size:
                 return
-            self._history = charge(history, first, seconds=first.expected, now=now)
+            self._history = charge(history, first, seconds=first.expected_seconds, now=now)
             self._waiters.remove(first)
             self._inside += first.size
             first.admitted.set()

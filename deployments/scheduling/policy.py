@@ -21,7 +21,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from aiprod_components.stage_table import SAMPLING_STAGES
-from deployments.scheduling.state import Account, Device, History, Round, Served, Waiting, WholeJob
+from deployments.scheduling.state import Account, Device, History, Round, ServedJob, WaitingCall, WholeJob
 
 # Another tenant preempts a running job only once the job's tenant is ahead by this much GPU time.
 # Switching jobs is not free: it moves sampler states and LoRAs.
@@ -34,7 +34,7 @@ MIN_UNFAIR_SECONDS = 30.0
 UNFAIR_SWAPS = 10
 
 
-def choose[W: Waiting](
+def choose[W: WaitingCall](
     calls: Sequence[W],
     history: History,
     device: Device,
@@ -47,7 +47,7 @@ def choose[W: Waiting](
     """
     first_class = min(call.priority.job_class for call in calls)  # interactive sorts before batch
     calls = [call for call in calls if call.priority.job_class == first_class]
-    new_history = level_leads(calls, history)  # shifts the leads, so that the least served waiting tenant is at 0
+    new_history = normalize_leads(calls, history)  # shifts the leads, so that the least served waiting tenant is at 0
     if any(call.stage_id in device.unloaded for call in calls):  # some call needs a weight swap
         calls, new_history = _choose_in_round(calls, new_history, device, now=now)
         changes_family = new_history.round.family != history.round.family
@@ -64,24 +64,24 @@ def choose[W: Waiting](
     return [first, *batchable], new_history
 
 
-def rank[W: Waiting](calls: Sequence[W], history: History, *, now: float) -> list[W]:
+def rank[W: WaitingCall](calls: Sequence[W], history: History, *, now: float) -> list[W]:
     """Sort calls whose weights are loaded by class, tenant and urgency."""
     by_urgency = sorted(calls, key=lambda call: -_urgency(call, call.priority.head_start, now))
     return _sort_by_account(by_urgency, history)  # an account is a pair of a job class and a tenant
 
 
-def charge(history: History, call: Waiting, *, seconds: float, now: float) -> History:
+def charge(history: History, call: WaitingCall, *, seconds: float, now: float) -> History:
     """Return the history after this many seconds of work for a call."""
     lead = _lead_of(call, history) + seconds / call.priority.weight
     return History(
         leads={**history.leads, _account_of(call): lead},
         worked_at={**history.worked_at, call.stage_id: now},
         round=Round(history.round.family, history.round.jobs | {call.job}),
-        last=Served(call.job, call.priority.job_class, now),
+        last=ServedJob(call.job, call.priority.job_class, now),
     )
 
 
-def _rank_on[W: Waiting](device: Device, calls: Sequence[W], history: History, *, now: float) -> list[W]:
+def _rank_on[W: WaitingCall](device: Device, calls: Sequence[W], history: History, *, now: float) -> list[W]:
     """Sort as `rank` does, but first by the urgency of the whole jobs that the device knows.
 
     Call by call, a job would queue again at each stage, and all jobs would end late together.
@@ -100,15 +100,15 @@ def _rank_on[W: Waiting](device: Device, calls: Sequence[W], history: History, *
     return _sort_by_account(sorted(calls, key=urgencies, reverse=True), history)
 
 
-def _urgency(work: Waiting | WholeJob, head_start: float, now: float) -> float:
+def _urgency(work: WaitingCall | WholeJob, head_start: float, now: float) -> float:
     """Return a number that grows without limit while work waits, and faster if little is left."""
     waited = now - work.since + head_start
     if waited < 0:  # by a negative priority; dividing would put long calls first
-        return waited * work.expected
-    return waited / work.expected if work.expected else math.inf
+        return waited * work.expected_seconds
+    return waited / work.expected_seconds if work.expected_seconds else math.inf
 
 
-def _sort_by_account[W: Waiting](calls: list[W], history: History) -> list[W]:
+def _sort_by_account[W: WaitingCall](calls: list[W], history: History) -> list[W]:
     """Sort by class and tenant, and keep the order within each. No priority counts here."""
     if all(call.priority is calls[0].priority for call in calls):
         return calls  # as in the capacity planner, which asks millions of times
@@ -129,7 +129,7 @@ def _sort_by_account[W: Waiting](calls: list[W], history: History) -> list[W]:
     return sorted(calls, key=order)
 
 
-def level_leads(calls: Sequence[Waiting], history: History) -> History:
+def normalize_leads(calls: Sequence[WaitingCall], history: History) -> History:
     """Measure the leads in the calls' class from the least served tenant that waits.
 
     So a tenant saves up no credit while it has no calls, and owes nothing for having used an idle device.
@@ -144,7 +144,7 @@ def level_leads(calls: Sequence[Waiting], history: History) -> History:
     return replace(history, leads=leads)
 
 
-def _choose_in_round[W: Waiting](
+def _choose_in_round[W: WaitingCall](
     calls: list[W],
     history: History,
     device: Device,
@@ -166,7 +166,7 @@ def _choose_in_round[W: Waiting](
     return list(_fill_round(ranked, history.round, device)), history
 
 
-def _drop_outranked[W: Waiting](calls: list[W], *, now: float) -> list[W]:
+def _drop_outranked[W: WaitingCall](calls: list[W], *, now: float) -> list[W]:
     """Put a priority before loaded weights, unless another tenant would wait for the exchange."""
     if len({call.priority.tenant for call in calls}) > 1:
         return calls
@@ -174,7 +174,7 @@ def _drop_outranked[W: Waiting](calls: list[W], *, now: float) -> list[W]:
     return [call for call in calls if now - call.since + call.priority.head_start >= highest]
 
 
-def _is_in_round(call: Waiting, history: History, device: Device) -> bool:
+def _is_in_round(call: WaitingCall, history: History, device: Device) -> bool:
     """Return whether a call's job belongs to the round, or may join it."""
     if family_of(call.stage_id) != history.round.family:
         return False
@@ -183,7 +183,7 @@ def _is_in_round(call: Waiting, history: History, device: Device) -> bool:
     return call.job in history.round.jobs or (has_room and not is_ahead)
 
 
-def _prefer_loaded[W: Waiting](calls: list[W], history: History, device: Device, *, now: float) -> list[W]:
+def _prefer_loaded[W: WaitingCall](calls: list[W], history: History, device: Device, *, now: float) -> list[W]:
     """Return the calls of the loaded stages, or those of the stage whose turn it is to be loaded."""
     loaded = [call for call in calls if call.stage_id not in device.unloaded]
     others = [call for call in calls if call.stage_id in device.unloaded]
@@ -200,7 +200,7 @@ def _prefer_loaded[W: Waiting](calls: list[W], history: History, device: Device,
     return [call for call in others if call.stage_id == stage_id]
 
 
-def _fill_round[W: Waiting](ranked: list[W], current: Round, device: Device) -> Iterator[W]:
+def _fill_round[W: WaitingCall](ranked: list[W], current: Round, device: Device) -> Iterator[W]:
     """Yield the calls that the round still admits, even if all of them share a step."""
     jobs = set(current.jobs)
     for call in ranked:
@@ -210,7 +210,7 @@ def _fill_round[W: Waiting](ranked: list[W], current: Round, device: Device) -> 
             yield call
 
 
-def _waits_for_last_job(call: Waiting, last: Served | None, device: Device, *, changes_family: bool, now: float) -> bool:
+def _waits_for_last_job(call: WaitingCall, last: ServedJob | None, device: Device, *, changes_family: bool, now: float) -> bool:
     """Return whether it is too early to hand the device to a batch, or to another family."""
     if last is None:
         return False
@@ -229,16 +229,16 @@ def _max_unfair_seconds(device: Device) -> float:
     return max(MIN_UNFAIR_SECONDS, UNFAIR_SWAPS * device.move_seconds)
 
 
-def _lead_over(call: Waiting, other: Waiting, history: History) -> float:
+def _lead_over(call: WaitingCall, other: WaitingCall, history: History) -> float:
     """Return the seconds of work by which a call's tenant is ahead of another's."""
     return (_lead_of(call, history) - _lead_of(other, history)) * call.priority.weight
 
 
-def _lead_of(call: Waiting, history: History) -> float:
+def _lead_of(call: WaitingCall, history: History) -> float:
     return history.leads.get(_account_of(call), 0.0)
 
 
-def _account_of(call: Waiting) -> Account:
+def _account_of(call: WaitingCall) -> Account:
     return call.priority.job_class, call.priority.tenant
 
 

@@ -35,7 +35,7 @@ class Candidate(NamedTuple):
     cost: float  # estimated work to charge to its tenant; 0 if an earlier attempt was charged
 
 
-class Account(NamedTuple):
+class TenantState(NamedTuple):
     """Describes a tenant's state in the fair queue of one job class."""
 
     tenant: str
@@ -51,7 +51,7 @@ class ClassQueue:
     length: int  # the number of queued jobs, including those that cannot run now
     virtual_time: float
     last_finish_tag: float  # the largest finish tag of all tenants, including those without a waiting job
-    candidates: Mapping[Account, Sequence[Candidate]]  # the jobs at the front of each tenant's queue
+    candidates: Mapping[TenantState, Sequence[Candidate]]  # the jobs at the front of each tenant's queue
 
 
 @dataclass(frozen=True)
@@ -97,7 +97,7 @@ def _fill(
     """Return the turns of one class. Take their jobs off `free`, and add them to `started`."""
     waiting = {account: sorted(jobs) for account, jobs in queue.candidates.items()}
     tags = {account: max(account.finish_tag, queue.virtual_time) for account in waiting}
-    turns: dict[Account, TenantTurn] = {}
+    turns: dict[TenantState, TenantTurn] = {}
     left = queue.length
     while started.total() < max_jobs and (heads := _next_jobs(waiting, free=free, started=started)):
         account = min(heads, key=lambda each: (tags[each], heads[each].created_at, each.tenant))
@@ -131,13 +131,13 @@ def _behind_others(turn: TenantTurn, turns: Iterable[TenantTurn]) -> TenantTurn:
 
 
 def _next_jobs(
-    waiting: Mapping[Account, Sequence[Candidate]],
+    waiting: Mapping[TenantState, Sequence[Candidate]],
     *,
     free: Counter[str],
     started: Counter[str],
-) -> dict[Account, Candidate]:
+) -> dict[TenantState, Candidate]:
     """Return the first job with a free slot of each tenant that may start one."""
-    heads: dict[Account, Candidate] = {}
+    heads: dict[TenantState, Candidate] = {}
     for account, jobs in waiting.items():
         head = next((job for job in jobs if free[job.family] > 0), None)
         if head is not None and started[account.tenant] < account.may_start:

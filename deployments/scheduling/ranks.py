@@ -21,18 +21,18 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from aiprod_components.stages.distributed.subgroup_sizes import subgroup_sizes, subgroups_of
-from deployments.scheduling.policy import level_leads, rank
-from deployments.scheduling.state import History, Waiting
+from deployments.scheduling.policy import normalize_leads, rank
+from deployments.scheduling.state import History, WaitingCall
 
 # Plan to finish within this fraction of the time until a deadline. The margin is needed because a call does not speed
 # up in proportion to its ranks, and because moving to other ranks takes time.
 DEADLINE_FRACTION = 0.8
 
 
-class RankedCall(Waiting, Protocol):
+class MultiGpuCall(WaitingCall, Protocol):
     """Describes a call in a multi-GPU replica.
 
-    The inherited property `expected` is the seconds that the call would still need if it ran on all ranks.
+    The inherited property `expected_seconds` is the seconds that the call would still need if it ran on all ranks.
     """
 
     @property
@@ -56,7 +56,7 @@ class RankedCall(Waiting, Protocol):
         ...
 
 
-def assign_ranks[R: RankedCall](calls: Sequence[R], history: History, *, count: int, now: float) -> tuple[list[tuple[R, range]], History]:
+def assign_ranks[R: MultiGpuCall](calls: Sequence[R], history: History, *, count: int, now: float) -> tuple[list[tuple[R, range]], History]:
     """Return the calls that begin a step now, each with its ranks. Also return the updated `history`.
 
     `calls` includes the calls that are computing. `history` records how much work each tenant has received. `count` is
@@ -64,13 +64,13 @@ def assign_ranks[R: RankedCall](calls: Sequence[R], history: History, *, count: 
     """
     first_class = min(call.priority.job_class for call in calls)
     most_urgent = [call for call in calls if call.priority.job_class == first_class]
-    history = level_leads(most_urgent, history)  # so that a tenant saves up no credit while it has no calls
+    history = normalize_leads(most_urgent, history)  # so that a tenant saves up no credit while it has no calls
     busy = {number for call in calls if call.is_computing for number in call.ranks}
     placed = _assign_subgroups(divide_ranks(most_urgent, history, count=count, now=now), busy, count=count)
     return [(call, ranks) for call, ranks in placed if not call.is_computing and busy.isdisjoint(ranks)], history
 
 
-def divide_ranks[R: RankedCall](calls: Sequence[R], history: History, *, count: int, now: float) -> list[tuple[R, int]]:
+def divide_ranks[R: MultiGpuCall](calls: Sequence[R], history: History, *, count: int, now: float) -> list[tuple[R, int]]:
     """Return how many ranks each call of one class should have. Those that must wait are left out."""
     tenants = dict[str, list[_Allocation[R]]]()
     for call in rank(calls, history, now=now):
@@ -89,7 +89,7 @@ def divide_ranks[R: RankedCall](calls: Sequence[R], history: History, *, count: 
 
 
 @dataclass(eq=False)
-class _Allocation[R: RankedCall]:
+class _Allocation[R: MultiGpuCall]:
     """The ranks that a call has been given so far. `needed` meet its deadline; None: no number does."""
 
     call: R
@@ -103,20 +103,20 @@ class _Allocation[R: RankedCall]:
         return next((size - self.size for size in self.sizes if size > self.size), 0)
 
 
-def _ranks_needed(call: RankedCall, sizes: Sequence[int], *, now: float) -> int | None:
-    rank_seconds = call.expected * sizes[-1]
+def _ranks_needed(call: MultiGpuCall, sizes: Sequence[int], *, now: float) -> int | None:
+    rank_seconds = call.expected_seconds * sizes[-1]
     left = call.due - now
-    if call.expected > left:
+    if call.expected_seconds > left:
         return None
     return next((size for size in sizes if rank_seconds / size <= DEADLINE_FRACTION * left), sizes[-1])
 
 
-def _by_deadline[R: RankedCall](allocation: _Allocation[R]) -> tuple[bool, bool, float]:
+def _by_deadline[R: MultiGpuCall](allocation: _Allocation[R]) -> tuple[bool, bool, float]:
     """Put a lost deadline behind those that can be met, or it would make them late as well."""
     return math.isinf(allocation.call.due), allocation.needed is None, allocation.call.due
 
 
-def _served[R: RankedCall](allocations: Sequence[_Allocation[R]]) -> tuple[float, float]:
+def _served[R: MultiGpuCall](allocations: Sequence[_Allocation[R]]) -> tuple[float, float]:
     """Return a tenant's ranks for its weight, and what decides between equal ones.
 
     Tenants without a rank stay in the policy's order. For the others that order would move videos at every step.
@@ -126,14 +126,14 @@ def _served[R: RankedCall](allocations: Sequence[_Allocation[R]]) -> tuple[float
     return held / allocations[0].call.priority.weight, oldest
 
 
-def _next_to_grow[R: RankedCall](allocations: Sequence[_Allocation[R]], spare: int) -> _Allocation[R] | None:
+def _next_to_grow[R: MultiGpuCall](allocations: Sequence[_Allocation[R]], spare: int) -> _Allocation[R] | None:
     """Return the share of a tenant that gets more of the spare ranks, or None if none can."""
     fitting = [allocation for allocation in allocations if 0 < allocation.growth <= spare]
     lacking = (allocation for allocation in fitting if allocation.size < (allocation.needed or allocation.sizes[-1]))
     return next(lacking, None) or min(fitting, key=lambda allocation: allocation.size, default=None)
 
 
-def _assign_subgroups[R: RankedCall](sized: Sequence[tuple[R, int]], busy: set[int], *, count: int) -> list[tuple[R, range]]:
+def _assign_subgroups[R: MultiGpuCall](sized: Sequence[tuple[R, int]], busy: set[int], *, count: int) -> list[tuple[R, range]]:
     """Give each call a subgroup of its size. The largest choose first, so that all find one."""
     taken = set[int]()
     placed = list[tuple[R, range]]()

@@ -17,7 +17,7 @@ JOBS_PER_ROUND = 8
 Account = tuple[JobClass, str]
 
 
-class Waiting(Protocol):
+class WaitingCall(Protocol):
     """Describes a call that waits to begin, or waits for its next sampler step."""
 
     @property
@@ -37,7 +37,7 @@ class Waiting(Protocol):
         ...
 
     @property
-    def expected(self) -> float:
+    def expected_seconds(self) -> float:
         """The estimated seconds of work that the call has left."""
         ...
 
@@ -47,7 +47,7 @@ class WholeJob:
     """Describes a job across all its calls."""
 
     since: float  # when its current attempt began
-    expected: float  # estimated seconds of work left in all its calls
+    expected_seconds: float  # estimated seconds of work left in all its calls
 
 
 @dataclass(frozen=True)
@@ -80,7 +80,7 @@ class Round:
 
 
 @dataclass(frozen=True)
-class Served:
+class ServedJob:
     """The job that the device has worked for, and when that work ended."""
 
     job: Hashable
@@ -99,4 +99,4 @@ class History:
     leads: Mapping[Account, float] = field(default_factory=dict[Account, float])
     worked_at: Mapping[str, float] = field(default_factory=dict[str, float])
     round: Round = Round()
-    last: Served | None = None
+    last: ServedJob | None = None

@@ -13,7 +13,7 @@ from limits.strategies import FixedWindowRateLimiter, MovingWindowRateLimiter
 from aiprod_components.errors import ForbiddenError, InvalidLinkError, RateLimitedError, Subcode, UnauthenticatedError, UnavailableError
 from deployments.config.settings import ApiArgs
 from deployments.jobs.db.threads import in_database_thread
-from deployments.jobs.keys import SECRET, KeyStore
+from deployments.jobs.keys import KEY_SECRET_PATTERN, KeyStore
 
 # The scopes, or permissions, that an API key can have.
 READ = "read"
@@ -74,7 +74,7 @@ class Authenticator:
         """Return whether a request that brings this key, or none, must be authenticated."""
         if self.keys_required:
             return True
-        if key and SECRET.fullmatch(key):  # the first key may have just been created, so check at once
+        if key and KEY_SECRET_PATTERN.fullmatch(key):  # the first key may have just been created, so check at once
             await self._look_for_keys()
         elif time.monotonic() - self._keys_checked_at >= KEY_CHECK_SECONDS:
             self._keys_checked_at = time.monotonic()

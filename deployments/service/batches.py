@@ -18,7 +18,7 @@ from aiprod_components.media.readers.video_probe import MAX_BYTES
 from aiprod_components.pipelines.request.field_errors import explain
 from deployments.jobs.batches import NewBatch
 from deployments.jobs.db.threads import in_database_thread
-from deployments.jobs.files import INPUT, MAX_FILES, OUTPUT, NewFile, new_file_id
+from deployments.jobs.files import BATCH_INPUT_PURPOSE, BATCH_OUTPUT_PURPOSE, MAX_FILES, NewFile, new_file_id
 from deployments.service.auth import Caller
 from deployments.service.batch_input import MAX_LINES, copy_lines
 from deployments.service.content import Content
@@ -92,7 +92,7 @@ class BatchService:
         Both happen in one thread call. Otherwise a client could disconnect in between, and leave content that no quota counts.
         """
         with report_full_temp_disk(), TemporaryFile() as copy:
-            has_requests = form.purpose == INPUT  # otherwise it is a media file, which is stored unchanged
+            has_requests = form.purpose == BATCH_INPUT_PURPOSE  # otherwise it is a media file, which is stored unchanged
             lines = copy_lines(content, copy) if has_requests else 0
             stored = copy if has_requests else content
             size = stored.seek(0, io.SEEK_END)
@@ -129,7 +129,9 @@ class BatchService:
         artifacts = self._storage.artifacts
         if (stat := await in_store_thread(artifacts.stat, key := batch_file_key(file.id))) is None:
             raise NotFoundError(f"the content of file {file.id} does not exist any more")
-        name, media_type = (f"{file.id}.jsonl", JSON_LINES) if file.purpose in (INPUT, OUTPUT) else (file.id, BYTES)
+        name, media_type = (
+            (f"{file.id}.jsonl", JSON_LINES) if file.purpose in (BATCH_INPUT_PURPOSE, BATCH_OUTPUT_PURPOSE) else (file.id, BYTES)
+        )
         return Content(name, key, media_type, stat.size, stat.etag, artifacts)
 
     async def delete_file(self, file_id: str, *, caller: Caller) -> DeletedFile:

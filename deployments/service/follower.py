@@ -44,7 +44,7 @@ class FollowedJobs:
         self._tenant = tenant
         self._ids: dict[str, None] = {}  # the followed ids, in the order in which they were added
         self._due: set[str] = set()  # the ids that `take` must look up next, because their jobs may have ended
-        self.has_news = asyncio.Event()  # set when there are ids to look up
+        self.has_due_ids = asyncio.Event()  # set when there are ids to look up
 
     def __len__(self) -> int:
         return len(self._ids)
@@ -84,13 +84,13 @@ class FollowedJobs:
         with suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 while not count_results(found):
-                    await self.has_news.wait()
+                    await self.has_due_ids.wait()
                     found = await self.take()
         return found
 
     def _mark_due(self, job_id: str) -> None:
         self._due.add(job_id)
-        self.has_news.set()
+        self.has_due_ids.set()
 
     def _forget(self, ids: Sequence[str]) -> None:
         self._watcher.unfollow(ids, self._mark_due)
@@ -98,7 +98,7 @@ class FollowedJobs:
             del self._ids[job_id]
         self._due.difference_update(ids)
         if not self._due:
-            self.has_news.clear()
+            self.has_due_ids.clear()
 
 
 def count_results(found: EndedVideos) -> int:

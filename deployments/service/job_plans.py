@@ -27,12 +27,12 @@ def load_job_request(job: Job, *, family: Family, storage: Storage, charge: Char
     """
 
     def read(digest: str) -> bytes:
-        return read_counted(upload_key(job.id, digest), storage, charge)
+        return read_within_budget(upload_key(job.id, digest), storage, charge)
 
     return load_request(job.record, media=read, family=family)
 
 
-def read_counted(key: str, storage: Storage, charge: ChargeBytes | None) -> bytes:
+def read_within_budget(key: str, storage: Storage, charge: ChargeBytes | None) -> bytes:
     """Pass a stored file's size to `charge`, and then read the file. Raises MissingArtifactError."""
     if charge is not None and (stat := storage.artifacts.stat(key)) is not None:
         charge(stat.size)

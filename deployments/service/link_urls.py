@@ -4,23 +4,23 @@ from urllib.parse import urlencode
 
 from deployments.service.auth import Caller, Link
 from deployments.service.content import VARIANTS
-from deployments.service.links import Links, VideoLinks, new_link
+from deployments.service.links import LinkSigner, VideoLinks, new_link
 
 
 def links_object(
     base_url: str,
-    links: Links,
+    signer: LinkSigner,
     link: Link,
     *,
     caller: Caller,
 ) -> VideoLinks:
     """Return the API's response with a signed URL for each "target": the video's files, its stream and its events.
 
-    `link` names the video and the time of expiry. `links` is the signer, which makes a token for each target.
+    `link` names the video and the time of expiry. `signer` makes a token for each target.
     """
 
     def signed_url(target: str) -> str:
-        token = links.sign(link, target, key_id=caller.key_id)
+        token = signer.sign(link, target, key_id=caller.key_id)
         return _url(base_url, link.video_id, target, token=token)
 
     return VideoLinks(
@@ -37,11 +37,11 @@ def links_object(
     )
 
 
-def file_url(base_url: str, links: Links, video_id: str, *, caller: Caller) -> str:
+def file_url(base_url: str, signer: LinkSigner, video_id: str, *, caller: Caller) -> str:
     """Return a URL at which a job's file opens without an API key. If the server requires keys, that is a signed link."""
     if caller.key_id is None:
         return _url(base_url, video_id, "video")
-    token = links.sign(new_link(video_id, caller=caller), "video", key_id=caller.key_id)
+    token = signer.sign(new_link(video_id, caller=caller), "video", key_id=caller.key_id)
     return _url(base_url, video_id, "video", token=token)
 
 

@@ -86,7 +86,7 @@ def new_link(video_id: str, seconds: int = DEFAULT_LIFETIME_SECONDS, *, caller: 
     return Link(video_id, expires_at=min(expires_at, caller.key_expires_at or expires_at))
 
 
-class Links:
+class LinkSigner:
     """Signs and verifies tokens. A target is a variant of the content, `stream` or `events`."""
 
     def __init__(self, pepper: bytes, authenticator: Authenticator) -> None:

@@ -11,7 +11,7 @@ from pydantic import BaseModel, Field
 
 from aiprod_components.errors import AiprodError, InvalidRequestError, NotFoundError, shown
 from aiprod_components.names import find_id, find_look_alikes, suggest_name
-from deployments.jobs.keys import SECRET
+from deployments.jobs.keys import KEY_SECRET_PATTERN
 from deployments.jobs.known_names import KnownNames
 from deployments.service.auth import Caller
 from deployments.service.filters import Name, split_model, visible_tenant
@@ -51,7 +51,7 @@ class NameService:
 
     async def resolve(self, query: NameFields, *, caller: Caller) -> Names:
         """Return the full names. Raises NotFoundError, which lists all that are unknown."""
-        if query.key is not None and SECRET.search(query.key):
+        if query.key is not None and KEY_SECRET_PATTERN.search(query.key):
             message = "key must be a key's id, not its secret; `aiprod keys list` shows the ids"
             raise InvalidRequestError(message, field="key")
         tenant = visible_tenant(query.tenant, caller)

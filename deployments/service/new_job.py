@@ -7,7 +7,7 @@ from aiprod_components.pipelines.features.drafts import steps_shared_with_video
 from aiprod_components.pipelines.request.storage import dump_request
 from aiprod_components.plan import Plan, cost_of
 from deployments.jobs.records import DEADLINE_SECONDS, EXTENDED_FROM, FINISHED_FROM, IS_PARTIAL, METADATA, NewJob
-from deployments.jobs.work import graph_of, to_text
+from deployments.jobs.work import task_graph_of, tasks_to_text
 from deployments.service.documents.videos import describe_request
 from deployments.service.parsing.request_reader import PlannedRequest
 
@@ -29,7 +29,7 @@ def new_job(planned: PlannedRequest, *, tenant: str) -> tuple[NewJob, dict[str, 
         cost=cost_of(planned.plan),
         priority=planned.priority,
         webhook_url=planned.webhook_url,
-        work=to_text(graph_of(planned.plan)),  # the compute that each step needs
+        work=tasks_to_text(task_graph_of(planned.plan)),  # the compute that each step needs
         end_user=planned.user,
     )
     if planned.metadata:
@@ -50,10 +50,10 @@ def new_job(planned: PlannedRequest, *, tenant: str) -> tuple[NewJob, dict[str, 
 
 def _as_draft_finish(job: NewJob, plan: Plan, draft_id: str, draft: Plan) -> NewJob:
     """Return `job` as the job that finishes a draft: its work and cost leave out what the draft has already computed."""
-    whole = graph_of(plan)
+    whole = task_graph_of(plan)
     stored_steps = {step.name for step in steps_shared_with_video(draft)}  # the steps whose results the draft has stored
-    units_done = {task.step: task.units for task in graph_of(draft).tasks if task.step in stored_steps}
+    units_done = {task.step: task.units for task in task_graph_of(draft).tasks if task.step in stored_steps}
     remaining_tasks = (replace(task, units=task.units - units_done.get(task.step, 0.0)) for task in whole.tasks)
     left = replace(whole, tasks=tuple(remaining_tasks))
     fraction = sum(task.units for task in left.tasks) / sum(task.units for task in whole.tasks)
-    return replace(job, shown={**job.shown, FINISHED_FROM: draft_id}, cost=fraction * job.cost, work=to_text(left))
+    return replace(job, shown={**job.shown, FINISHED_FROM: draft_id}, cost=fraction * job.cost, work=tasks_to_text(left))

@@ -27,9 +27,9 @@ from deployments.storage.artifacts import ArtifactStore, upload_key
 ALWAYS_INCLUDED_FIELDS = ("prompt", "seed", "num_frames", "frame_rate", "width", "height")
 # A stored request keeps a strength inside its media field, but clients send the strength in a separate field.
 # This maps each media field to that separate field.
-STRENGTHS = {"image": "image_strength", "reference_video": "reference_strength"}
+STRENGTH_FIELDS = {"image": "image_strength", "reference_video": "reference_strength"}
 # Maps the kinds of media, as the database spells them, to the names that clients see.
-KINDS = {"picture": "image", "footage": "video", "sound": "audio"}
+MEDIA_KIND_NAMES = {"picture": "image", "footage": "video", "sound": "audio"}
 # The request fields that configure the sampler.
 SAMPLER_FIELDS = ("num_inference_steps", "guidance_scale", "guidance_scale_2", "flow_shift", "boundary_ratio", "sampler", "scheduler")
 
@@ -109,7 +109,7 @@ def find_upload(job: Job, name: str, store: ArtifactStore) -> Content:
 def _rebuild_request(job: Job, request: VideoRequest, family: Family) -> tuple[str, Fields, dict[str, str]]:
     """Return the path, the fields and the files of the request. No plain one has the chunks of an extension."""
     if not job.record.get("extends"):
-        files = {place: KINDS[kind] for place, kind, _ in _uploads(job.record)}
+        files = {place: MEDIA_KIND_NAMES[kind] for place, kind, _ in _uploads(job.record)}
         needed = _without_defaults(request, family)
         of_plugins = request.model_dump(mode="json", include=set(family.plugins.field_names))
         fields = _client_fields({name: value for name, value in needed.items() if name not in of_plugins})
@@ -151,8 +151,8 @@ def _client_fields(record: Fields) -> Fields:
         elif isinstance(value, list):
             rows = enumerate(cast("list[Fields]", value))
             fields[name] = [{"file": f"{name}_{index}", **_settings_of(row)} for index, row in rows]
-        elif name in STRENGTHS and value["strength"] != 1:
-            fields[STRENGTHS[name]] = value["strength"]
+        elif name in STRENGTH_FIELDS and value["strength"] != 1:
+            fields[STRENGTH_FIELDS[name]] = value["strength"]
     return fields
 
 

@@ -41,7 +41,7 @@ from deployments.service.follower import FollowedJobs
 from deployments.service.idempotency import check_key, hash_request
 from deployments.service.intake import Intake, Origin
 from deployments.service.job_plans import add_moderation_steps
-from deployments.service.links import Links
+from deployments.service.links import LinkSigner
 from deployments.service.names import NameService
 from deployments.service.operator import OperatorService
 from deployments.service.pages import DEFAULT_PAGE_SIZE, Page, check_page, page_of
@@ -128,7 +128,7 @@ class VideoService:
         self.timelines = Timelines(storage)
         self._reports = ReportQueue()
         self._describing = asyncio.Lock()  # one listing of LoRAs at a time, so that it cannot fill the shared threads
-        self.links = Links(storage.pepper, self.authenticator)
+        self.links = LinkSigner(storage.pepper, self.authenticator)
         self.upload_budget = self._intake.budget
         self.batches = BatchService(storage, dispatchers.wake, self.upload_budget)
         self.operator = OperatorService(storage, dispatchers, self._positions, reader.names)

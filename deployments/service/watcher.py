@@ -14,7 +14,7 @@ from itertools import islice
 
 from aiprod_components.errors import DatabaseUnavailableError
 from deployments.failures import is_transient
-from deployments.jobs.db.notifications import CHANGED, FALLBACK_POLL_SECONDS, Listener
+from deployments.jobs.db.notifications import CHANGED_CHANNEL, FALLBACK_POLL_SECONDS, Listener
 from deployments.jobs.db.threads import in_database_thread
 from deployments.jobs.records import QUEUED, Hold, Job
 from deployments.service.queue_positions import QueuePositions
@@ -64,7 +64,7 @@ class Watcher:
         self._due: set[str] = set()  # watched jobs to read next
         self._notified: set[str] = set()  # followed jobs that a notification has named
         self._unpolled: set[str] = set()  # followed jobs that are left for later polls; see MAX_FOLLOWED_PER_POLL
-        self._listener = Listener(storage.database, CHANGED, self._hear)
+        self._listener = Listener(storage.database, CHANGED_CHANNEL, self._hear)
         self._polling: asyncio.Task[None] | None = None
         self._asked = asyncio.Event()
         self._failing_since: float | None = None

@@ -56,7 +56,7 @@ UNFINISHED = re.compile(r"#\d+$")  # matches an unfinished file: the storage lib
 ABANDONED_SECONDS = 3600.0  # an unfinished file of this age has no writer any more
 BATCH_FILES = "files"  # the folder of the batches' files
 REVOKED_KEYS = "revoked-keys"  # the folder of the records of revoked API keys
-MARKER = "aiprod-database"  # the key of the file with the job database's id
+DATABASE_MARKER_KEY = "aiprod-database"  # the key of the file with the job database's id
 JOB_ID = re.compile(r"video_[0-9a-f]{32}")
 # For each top-level folder, the names that this or any earlier version of AIPROD puts directly into it.
 OWN_ENTRIES = {
@@ -350,7 +350,7 @@ class ArtifactStore:
 def has_only_artifacts(folder: Path) -> bool:
     """Return whether nothing of the user's is in a store's folder, or directly in those below it."""
     try:
-        names = {entry.name for entry in folder.iterdir()} - {MARKER}
+        names = {entry.name for entry in folder.iterdir()} - {DATABASE_MARKER_KEY}
         entries = (entry for name in names for entry in (folder / name).iterdir())
         return names <= OWN_ENTRIES.keys() and all(OWN_ENTRIES[entry.parent.name].fullmatch(entry.name) for entry in entries)
     except OSError:

@@ -21,7 +21,7 @@ from deployments.jobs.db.clock import Clock
 from deployments.jobs.db.database import Database, Upsert
 from deployments.jobs.records import COMPLETED
 from deployments.jobs.tables import database_identity, files, jobs
-from deployments.storage.artifacts import MARKER, ArtifactStore, batch_file_key, file_key
+from deployments.storage.artifacts import DATABASE_MARKER_KEY, ArtifactStore, batch_file_key, file_key
 from deployments.storage.locations import is_same_location, locate_database
 from deployments.storage.store_errors import refusal_error
 
@@ -96,7 +96,7 @@ class Pairing:
             self._database.identity = database_id or self._add_identity(None if marker is None else marker.identity)
             self._accepted = Marker(self._database.identity, self._locate())
             if marker != self._accepted:
-                self._artifacts.put(MARKER, self._accepted.encode())
+                self._artifacts.put(DATABASE_MARKER_KEY, self._accepted.encode())
         return True
 
     def check(self) -> None:
@@ -127,7 +127,7 @@ class Pairing:
     def adopt(self) -> None:
         """Pair the store with this database, even if the store belonged to another one."""
         identity = self._database.read_identity() or self._add_identity(None)
-        self._artifacts.put(MARKER, Marker(identity, self._locate()).encode())
+        self._artifacts.put(DATABASE_MARKER_KEY, Marker(identity, self._locate()).encode())
 
     def _locate(self) -> frozenset[str]:
         return locate_database(self._database, store_folder=self._artifacts.folder, data_folder=self._data_folder)
@@ -151,7 +151,7 @@ class Pairing:
 
     def _read_marker(self) -> Marker | None:
         try:
-            lines = self._artifacts.get(MARKER).decode(errors="replace").strip().splitlines()
+            lines = self._artifacts.get(DATABASE_MARKER_KEY).decode(errors="replace").strip().splitlines()
         except MissingArtifactError:
             return None
         return Marker(lines[0], frozenset(lines[1:])) if lines else None

@@ -41,7 +41,7 @@ class StepSpans:
         self._phases: list[tuple[str, float, float]] = []  # each phase's name, start and end
         self._work: Work | None = None  # the step's tokens and network calls
         # The sampler's progress, which the caller sets. Each range of sampler steps becomes a span.
-        self.marks: Sequence[SamplerStepRange] = ()
+        self.step_ranges: Sequence[SamplerStepRange] = ()
 
     @property
     def are_exported(self) -> bool:
@@ -89,7 +89,7 @@ class StepSpans:
 
     def _write_batches(self, parent: TraceContext, started: float) -> None:
         """Record a span for each mark: a few spans for any number of denoising steps."""
-        for first, last, total, at in self.marks:
+        for first, last, total, at in self.step_ranges:
             attributes = {**self._attributes, span_names.FIRST_STEP: first, span_names.LAST_STEP: last, span_names.STEPS: total}
             record(Span(span_names.BATCH.format(first=first, last=last), parent.child(), parent, started, at, attributes))
             started = at

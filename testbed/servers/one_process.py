@@ -15,7 +15,7 @@ from deployments.jobs.tables import jobs, kept_steps, result_owners
 from deployments.messages.envelope import Envelope
 from deployments.messages.orders import Order
 from deployments.replica.replica import Replica, SharedReplica, StageReplica
-from deployments.results.index import STEPS, Key, ResultIndex, Role
+from deployments.results.index import STEPS_PREFIX, Key, ResultIndex, Role
 from deployments.service.parsing.request_reader import RequestReader
 from testbed.servers.api import make_api
 from testbed.servers.serve_stand_in import ServeStandIn
@@ -113,4 +113,4 @@ class OneProcess:
             needed = {file for key in held for file in Key(*key).files}
             indexed = set(connection.scalars(select(kept_steps.c.location)))
         ResultIndex(storage.database).forget(indexed - needed)
-        storage.artifacts.delete(*set(storage.artifacts.keys_under(STEPS)) - needed)
+        storage.artifacts.delete(*set(storage.artifacts.keys_under(STEPS_PREFIX)) - needed)

@@ -21,7 +21,7 @@ from aiprod_components.stage_table import SAMPLING_STAGES, pool_of
 from deployments.config.autoscaling import POLICY
 from deployments.config.defaults import DEFAULTS, FAMILY, FAMILY_BUILDER, MAX_BATCH_SIZE, SHARED, SHARED_BUILDER, default_options
 from deployments.config.placement import ONE_NODE
-from deployments.replica.gpu.choice import GPUS, KEEP_VISIBLE, VAE_MEMORY
+from deployments.replica.gpu.choice import GPUS_VARIABLE, KEEP_VISIBLE_VARIABLE, VAE_MEMORY_VARIABLE
 
 Options = dict[str, Any]  # a part of a Serve config, such as an application or a deployment
 
@@ -70,7 +70,7 @@ def machine_applications(layout: Layout, gpus: Sequence[int], *, threads: int) -
 
 
 def _list_gpus_in_environment(options: Options, numbers: Sequence[int]) -> None:
-    _variables(options).update({GPUS: ",".join(map(str, numbers)), KEEP_VISIBLE: "1"})
+    _variables(options).update({GPUS_VARIABLE: ",".join(map(str, numbers)), KEEP_VISIBLE_VARIABLE: "1"})
 
 
 def _requested_fractions(placed: Sequence[Deployment]) -> dict[str, float]:
@@ -192,7 +192,7 @@ def _options(deployment: Deployment, layout: Layout, *, threads: int, is_single:
     if deployment.ranks_per_replica > 1 and not deployment.is_shared:
         options["user_config"]["min_ranks"] = MIN_RANKS
     if deployment.vae_budget_bytes is not None:
-        _variables(options)[VAE_MEMORY] = f"{deployment.vae_budget_bytes / 1e9:.3f}"
+        _variables(options)[VAE_MEMORY_VARIABLE] = f"{deployment.vae_budget_bytes / 1e9:.3f}"
     if deployment.max_batch_size is not None and deployment.max_batch_size < MAX_BATCH_SIZE:
         options["user_config"]["batch"] = deployment.max_batch_size
     defaults = default_options(_served_as(deployment, layout)[1])

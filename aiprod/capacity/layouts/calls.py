@@ -15,7 +15,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.plan import Plan
 from aiprod_components.stage_table import SAMPLING_STAGES
 from aiprod_components.stages.distributed.subgroup_sizes import subgroup_sizes
-from deployments.jobs.work import graph_of
+from deployments.jobs.work import task_graph_of
 
 ENCODING_CORES = 2  # CPU cores assumed to encode one video file
 
@@ -38,7 +38,7 @@ def calls_of(plan: Plan, rehearsals: Mapping[str, Rehearsal], gpus: Sequence[GPU
     # How each family divides a sampler step among ranks.
     sharings = {name: parallelism_of(each.family) if with_ranks else Parallelism() for name, each in rehearsals.items()}
     calls: list[CallCost] = []
-    for task, step in zip(graph_of(plan).tasks, plan.steps, strict=True):
+    for task, step in zip(task_graph_of(plan).tasks, plan.steps, strict=True):
         family = rehearsals[task.family].family
         needs = rehearsals[task.family].steps[step.name]
         sharing = sharings[task.family]

@@ -25,7 +25,7 @@ from aiprod_components.pipelines.features.first_frame import plan_video
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.stage_table import VAE_STAGES
 from aiprod_components.stages.vae_memory import budget_on_own_gpu
-from deployments.jobs.work import graph_of
+from deployments.jobs.work import task_graph_of
 
 # A VAE is rehearsed with ever smaller tiles, until its working memory is at most this fraction of the smallest GPU's memory.
 SMALL_VAE_FRACTION = 1 / 12
@@ -193,7 +193,7 @@ def _second_fraction(family: Family, requests: Sequence[RehearsedRequest]) -> fl
     units = {"denoiser": 0.0, "denoiser_2": 0.0}
     for each in requests:
         families = {name: rehearsal.family for name, rehearsal in each.rehearsals.items()} | {family.name: split}
-        for task in graph_of(plan_video(each.request, family=families[each.rehearsal.plan.family], families=families)).tasks:
+        for task in task_graph_of(plan_video(each.request, family=families[each.rehearsal.plan.family], families=families)).tasks:
             if task.family == family.name and task.stage in units:
                 units[task.stage] += each.traffic_fraction * task.units
     return units["denoiser_2"] / (sum(units.values()) or 1)

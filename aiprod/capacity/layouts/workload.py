@@ -21,7 +21,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines import REQUIRED_MEDIA
 from aiprod_components.plan import split_stage_id
-from deployments.jobs.work import graph_of
+from deployments.jobs.work import task_graph_of
 from deployments.service.parsing.body import Body
 from deployments.service.parsing.request_reader import RENAMED, PlannedRequest, RequestReader
 
@@ -129,7 +129,7 @@ def seconds_of_times(
     """Return what the requests take in the stages that a file of times has."""
     seconds = defaultdict[StageId, StageSeconds](StageSeconds)
     for planned, fraction in plan_requests(requests, families):
-        for task in graph_of(planned.plan).tasks:
+        for task in task_graph_of(planned.plan).tasks:
             if time := times.stages.get(task.family, {}).get(task.stage):
                 mean = seconds[StageId(task.family, task.stage)]
                 mean.gpu += fraction * time.seconds(task.units)

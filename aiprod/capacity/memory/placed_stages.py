@@ -18,7 +18,7 @@ from aiprod_components.families.weight_sizes import added_fractions, resident_fr
 from aiprod_components.stages import stages_of, stages_on_ranks
 from aiprod_components.stages.distributed.subgroup_sizes import subgroup_sizes
 from deployments.config.view import Deployment, ServeConfig
-from deployments.replica.gpu.choice import GPUS, VAE_MEMORY, read_vae_memory
+from deployments.replica.gpu.choice import GPUS_VARIABLE, VAE_MEMORY_VARIABLE, read_vae_memory
 
 
 @dataclass(frozen=True)
@@ -98,8 +98,8 @@ def _place(family: Family, stages: Sequence[str], deployment: Deployment, *, sha
     ranks = deployment.ranks
     fractions = stored_fractions(family)
     offloaded = resident_fractions(family)
-    named_gpus = deployment.variables.get(GPUS, "")
-    budget = read_vae_memory(deployment.variables.get(VAE_MEMORY))
+    named_gpus = deployment.variables.get(GPUS_VARIABLE, "")
+    budget = read_vae_memory(deployment.variables.get(VAE_MEMORY_VARIABLE))
     groups = (ranks,) if deployment.stage_config.min_ranks is None else subgroup_sizes(ranks)
     fewest = deployment.stage_config.min_ranks or ranks
     return [

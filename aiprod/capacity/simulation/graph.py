@@ -13,7 +13,7 @@ from aiprod_components.calls import Denoise, DenoiseAudio, Pause, Refine, Sample
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.plan import Call, Plan
-from deployments.jobs.work import Graph, graph_of
+from deployments.jobs.work import TaskGraph, task_graph_of
 from deployments.service.parsing.body import Body
 from deployments.service.parsing.request_reader import RequestReader
 
@@ -55,9 +55,9 @@ def sampling_of(call: Call[Any]) -> tuple[int, Hashable]:
             return 1, None
 
 
-def graphs_of(traffic: Traffic, families: Mapping[str, Family]) -> tuple[Graph, ...]:
+def graphs_of(traffic: Traffic, families: Mapping[str, Family]) -> tuple[TaskGraph, ...]:
     """Return a graph for each class of requests: its plan's steps, with their compute and their inputs.
 
     Raises InvalidRequestError as `plans_of` does.
     """
-    return tuple(map(graph_of, plans_of(traffic, families)))
+    return tuple(map(task_graph_of, plans_of(traffic, families)))

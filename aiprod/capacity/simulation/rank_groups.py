@@ -17,15 +17,15 @@ TOLERANCE_SECONDS = 1e-6  # two calls' sampler steps count as ending together if
 
 
 @dataclass(slots=True, eq=False)
-class SimulatedRankedCall:
-    """Wraps a simulated call as the `RankedCall` that `scheduling/ranks.py` expects."""
+class SimulatedMultiGpuCall:
+    """Wraps a simulated call as the `MultiGpuCall` that `scheduling/ranks.py` expects."""
 
     call: Call
     job: Hashable
     stage_id: str  # FAMILY.STAGE
     since: float  # when the replica accepted the call
     min_ranks: int  # the fewest ranks that the call may run on
-    expected: float = 0.0  # seconds of work left, if the call had all ranks
+    expected_seconds: float = 0.0  # seconds of work left, if the call had all ranks
     ranks: range = range(0)  # the ranks of the call's latest sampler step
     task: Task | None = None  # the sampler steps that are running now, if any
     due: float = math.inf  # the deadline; simulated requests have none
@@ -40,14 +40,14 @@ class RankGroups(Replicas):
     """Simulates a stage's multi-GPU replicas. Unlike in `Replicas`, several calls compute at once, each on its own ranks."""
 
     @cached_property
-    def _ranked(self) -> dict[Call, SimulatedRankedCall]:
+    def _ranked(self) -> dict[Call, SimulatedMultiGpuCall]:
         """The wrapper of each call that still needs ranks."""
         return {}
 
     def _accept(self, call: Call, replica: Replica, now: float) -> None:
         super()._accept(call, replica, now)
         min_ranks = self._stage_queue.min_ranks or 1
-        self._ranked[call] = SimulatedRankedCall(call, call.job, call.stage_id, now, min_ranks)
+        self._ranked[call] = SimulatedMultiGpuCall(call, call.job, call.stage_id, now, min_ranks)
 
     def _wake(self, replica: Replica, now: float) -> None:
         """Divide a replica's ranks again, even while the replica computes: some ranks may be free for a new call."""
@@ -70,7 +70,7 @@ class RankGroups(Replicas):
         calls = [self._ranked[call] for call in replica.calls]
         for each in calls:
             left = each.call.steps_left - self._steps_done(each.call, now)
-            each.expected = each.call.expected * left / each.call.steps_left * each.call.visit.time_fraction_by_ranks[count]
+            each.expected_seconds = each.call.expected_seconds * left / each.call.steps_left * each.call.visit.time_fraction_by_ranks[count]
         starting, _ = assign_ranks(calls, NO_HISTORY, count=count, now=now)
         for each, ranks in starting:
             call = each.call
@@ -101,7 +101,7 @@ class RankGroups(Replicas):
             del self._ranked[call]
 
 
-def _may_overtake(calls: list[SimulatedRankedCall]) -> bool:
+def _may_overtake(calls: list[SimulatedMultiGpuCall]) -> bool:
     """Return whether a waiting call can become more urgent than one that computes. Only one with less work left can."""
-    longest = max(each.expected for each in calls if each.is_computing)
-    return any(each.expected < longest for each in calls if not each.is_computing)
+    longest = max(each.expected_seconds for each in calls if each.is_computing)
+    return any(each.expected_seconds < longest for each in calls if not each.is_computing)

@@ -47,7 +47,7 @@ class Call:
         return self.visit.stage_id
 
     @property
-    def expected(self) -> float:
+    def expected_seconds(self) -> float:
         """The remaining seconds, as a real replica would estimate them: from the mean duration, not the drawn duration."""
         return self.steps_left * self.visit.mean_seconds / self.visit.steps
 
@@ -160,7 +160,7 @@ class Replicas:
                 replicas.append(replica)
 
         def key(replica: Replica) -> tuple[float, ...]:
-            work = sum(each.expected * (1 - self._steps_done(each, now) / each.steps_left) for each in replica.calls)
+            work = sum(each.expected_seconds * (1 - self._steps_done(each, now) / each.steps_left) for each in replica.calls)
             return routing_key(Load(replica.accepted_count, work, unloaded=self._unloaded(replica, call)), demand)
 
         return min(replicas, key=key)
@@ -220,7 +220,7 @@ class Replicas:
         return rank(replica.calls, NO_HISTORY, now=now)
 
     def _stays_first(self, first: Call, calls: Sequence[Call]) -> bool:
-        return all(call.expected >= first.expected for call in calls)
+        return all(call.expected_seconds >= first.expected_seconds for call in calls)
 
     def _prepare(self, replica: Replica, calls: Sequence[Call], now: float) -> float:
         """Return the seconds before the first step of a task."""

@@ -18,7 +18,7 @@ from aiprod_components.plan import Call, Plan
 from aiprod_components.stage_table import pool_of
 from aiprod_components.stages import stages_of
 from deployments.config.defaults import MAX_BATCH_SIZE
-from deployments.jobs.work import Graph, Task, graph_of
+from deployments.jobs.work import Task, TaskGraph, task_graph_of
 
 Deployment = tuple[str, str]  # the names of a family and of one of its stages
 
@@ -47,9 +47,9 @@ class Scenario:
     limits: Mapping[Deployment, ReplicaLimits] = field(default_factory=dict[Deployment, ReplicaLimits])
 
     @cached_property
-    def graphs(self) -> tuple[Graph, ...]:
+    def graphs(self) -> tuple[TaskGraph, ...]:
         """The graph of stage calls for each class of requests."""
-        return tuple(map(graph_of, self._plans))
+        return tuple(map(task_graph_of, self._plans))
 
     @cached_property
     def _plans(self) -> tuple[Plan, ...]:
@@ -120,7 +120,7 @@ class Scenario:
     def monolith(self, kind: Monolith) -> Model:
         """Return the model of monoliths on the same traffic: each replica makes whole videos of all families."""
 
-        def visit(graph: Graph) -> StageVisit:
+        def visit(graph: TaskGraph) -> StageVisit:
             times = [self.times.of(task.family, task.stage) for task in graph.tasks]
             takes = [time.seconds(task.units) / kind.speed for time, task in zip(times, graph.tasks, strict=True)]
             deviation = math.hypot(*(seconds * time.spread for seconds, time in zip(takes, times, strict=True)))

@@ -49,14 +49,14 @@ class SharedReplicas(Replicas):
             moved_at=loaded.loaded_at,
             move_seconds=loaded.load_seconds,
             # For each job: when it began, and the seconds of work left in this call and in its other calls.
-            jobs={call.job: WholeJob(call.job_began_at, call.expected + call.other_calls_seconds) for call in replica.calls},
+            jobs={call.job: WholeJob(call.job_began_at, call.expected_seconds + call.other_calls_seconds) for call in replica.calls},
         )
         ranked, loaded.history = choose(replica.calls, loaded.history, device, now=now)
         return ranked
 
     def _stays_first(self, first: Call, calls: Sequence[Call]) -> bool:
         """Return whether no other call can become more urgent than `first`, so that all its steps can be simulated at once."""
-        return all(call is first or call.expected >= first.expected + first.other_calls_seconds for call in calls)
+        return all(call is first or call.expected_seconds >= first.expected_seconds + first.other_calls_seconds for call in calls)
 
     def _prepare(self, replica: Replica, calls: Sequence[Call], now: float) -> float:
         """Swap in the weights for these calls if needed, and return the seconds that this takes."""

@@ -13,7 +13,7 @@ from aiprod.capacity.traffic import Traffic
 from aiprod_components.errors import AiprodError
 from aiprod_components.families.base import Family
 from aiprod_components.stage_table import MAX_HOST_CALLS
-from deployments.jobs.work import graph_of
+from deployments.jobs.work import task_graph_of
 
 Key = tuple[str, str]  # family and stage
 HOST_CORES = 8  # CPU cores assumed per GPU, on which calls encode their frames into video files
@@ -31,7 +31,7 @@ def with_estimated_times(times: Times, traffic: Traffic, families: Mapping[str, 
     host_times = defaultdict[Key, dict[float, float]](dict)
     for plan in plans_of(traffic, families):
         # Skip steps without work. In a model with two transformers, one of them may get no sampler step.
-        tasks = {task.step: task for task in graph_of(plan).tasks if task.units}
+        tasks = {task.step: task for task in task_graph_of(plan).tasks if task.units}
         # Find the steps that need an estimate. `_gpu_for` returns None if a step's time is measured, or its GPU is unknown.
         gpus = {task.step: _gpu_for(task.family, task.stage, times, pools) for task in tasks.values()}
         missing = {step: gpu for step, gpu in gpus.items() if gpu is not None}

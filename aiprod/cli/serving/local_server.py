@@ -32,7 +32,7 @@ from aiprod_client.client import Client
 from deployments.addresses import LOOPBACK as LOOPBACK
 from deployments.addresses import is_loopback, is_wildcard, join_address
 from deployments.head.listeners import LISTEN_HOST_VARIABLE
-from deployments.server_events import EVENTS_PIPE
+from deployments.server_events import EVENTS_PIPE_VARIABLE
 
 if TYPE_CHECKING:
     from aiprod_components.families.base import Family
@@ -176,7 +176,10 @@ def running_server(
         events = Path(folder) / "events"
         os.mkfifo(events)
         environment = (
-            _spinning(settings) | _cache_reserve(settings) | temp | {PROGRESS_FILE_VARIABLE: str(progress), EVENTS_PIPE: str(events)}
+            _spinning(settings)
+            | _cache_reserve(settings)
+            | temp
+            | {PROGRESS_FILE_VARIABLE: str(progress), EVENTS_PIPE_VARIABLE: str(events)}
         )
         environment |= WITHOUT_PUBLIC_PORTS | {LISTEN_HOST_VARIABLE: address}
         if not dashboard:
@@ -429,9 +432,9 @@ def _wait_until_ready(url: str, *, process: subprocess.Popen[bytes], start_timeo
 
 def _reason(folder: Path, process: subprocess.Popen[bytes]) -> str:
     """Return why the graph is not ready. The question and the child's reply are files beside its config."""
-    from deployments.local.cluster import QUESTION_FILE, REASON_FILE
+    from deployments.local.cluster import REASON_FILE, REASON_REQUEST_FILE
 
-    (folder / QUESTION_FILE).touch()
+    (folder / REASON_REQUEST_FILE).touch()
     deadline = time.monotonic() + ANSWER_SECONDS
     while time.monotonic() < deadline:
         code = process.poll()

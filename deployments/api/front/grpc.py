@@ -57,14 +57,14 @@ def add_video_service(servicer: object, server: grpc.aio.Server) -> None:
         return
     # Serve offers no public way to wrap its handlers, so we call private methods, whose names are in `ray_internals`.
     # This call stops Serve from replacing our service's handlers with its own.
-    getattr(server, ray_internals.keep_handlers)(SERVICE.full_name)
+    getattr(server, ray_internals.keep_handlers_method)(SERVICE.full_name)
     address = _listen_on_own_host(server)
     logging.getLogger("asyncio").addFilter(_should_log)  # hides a harmless traceback when a client cancels a stream
 
     def forward_of(rpc: MethodDescriptor) -> Forward:
         """Return Serve's own handler of an RPC, which forwards the call to an ingress."""
-        kind = ray_internals.grpc_kind.load()(_kind_of(rpc))  # converts the name from RPC_KINDS to Serve's enum
-        return getattr(server, ray_internals.make_handler)(f"/{SERVICE.full_name}/{rpc.name}", kind)
+        kind = ray_internals.grpc_streaming_type.load()(_kind_of(rpc))  # converts the name from RPC_KINDS to Serve's enum
+        return getattr(server, ray_internals.make_handler_method)(f"/{SERVICE.full_name}/{rpc.name}", kind)
 
     # The "front" holds this proxy's admission queues.
     server.add_generic_rpc_handlers([front_handlers(get_process_front(), forward_of, address=address)])

@@ -84,7 +84,7 @@ async def follow_each(
     next_request: asyncio.Task[pb.FollowVideosRequest | None] | None = asyncio.create_task(read())
     try:
         while next_request is not None or followed:
-            await _wait_for_either(followed.has_news, next_request)
+            await _wait_for_either(followed.has_due_ids, next_request)
             if next_request is not None and next_request.done():
                 request = next_request.result()
                 next_request = None
@@ -92,7 +92,7 @@ async def follow_each(
                     followed.add(request.ids)
                     _check_window(results=sent + len(followed), read=request.results_read, sent=sent)
                     next_request = asyncio.create_task(read())
-            if not followed.has_news.is_set():
+            if not followed.has_due_ids.is_set():
                 continue
             found = await followed.take()
             if count_results(found) or is_first:

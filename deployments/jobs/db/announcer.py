@@ -17,14 +17,14 @@ from sqlalchemy import text
 
 from aiprod_components.errors import UnavailableError
 from deployments.jobs.db.database import Database
-from deployments.jobs.db.notifications import CHANGED, QUEUED
+from deployments.jobs.db.notifications import CHANGED_CHANNEL, QUEUED_CHANNEL
 
 # Send one notification for each of several payloads.
 NOTIFY = text("SELECT pg_notify(:channel, payload) FROM unnest(CAST(:payloads AS text[])) AS payload")
 # The pause after each send, by channel. On a busy server, the changes during a pause go out together in the next send.
-# - CHANGED says that a job has changed; the payload is the job's id. Clients wait for this news, so the pause is short.
-# - QUEUED says that a job was queued. A dispatcher acts on this news only at its next poll, so the pause can be longer.
-PAUSE_SECONDS = {CHANGED: 0.02, QUEUED: 0.25}
+# - CHANGED_CHANNEL says that a job has changed; the payload is the job's id. Clients wait for this news, so the pause is short.
+# - QUEUED_CHANNEL says that a job was queued. A dispatcher acts on this news only at its next poll, so the pause can be longer.
+PAUSE_SECONDS = {CHANGED_CHANNEL: 0.02, QUEUED_CHANNEL: 0.25}
 
 
 class Announcer:

@@ -13,8 +13,8 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-QUEUED = "aiprod_queued"  # the channel for "a job was queued"
-CHANGED = "aiprod_changed"  # the channel for "a job has changed in a way that clients see"; the payload is the job's id
+QUEUED_CHANNEL = "aiprod_queued"  # the channel for "a job was queued"
+CHANGED_CHANNEL = "aiprod_changed"  # the channel for "a job has changed in a way that clients see"; the payload is the job's id
 RECONNECT_SECONDS = 1.0
 # While listening, a process still polls at this interval, since a broken connection can go unnoticed for this long.
 FALLBACK_POLL_SECONDS = 5.0

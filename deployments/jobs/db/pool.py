@@ -10,17 +10,17 @@ CONNECTIONS = 15  # per process, when it connects directly to the database
 # SQLAlchemy's pool options for direct connections. All connections stay open. By default, SQLAlchemy keeps only five
 # open, so a busy server would reconnect every few jobs. The most recently used connection is reused first (LIFO),
 # because it already has the prepared statements.
-POOL: dict[str, Any] = {"pool_size": CONNECTIONS, "max_overflow": 0, "pool_use_lifo": True}
+DIRECT_POOL_OPTIONS: dict[str, Any] = {"pool_size": CONNECTIONS, "max_overflow": 0, "pool_use_lifo": True}
 
 # A pooler is a proxy in front of PostgreSQL, such as PgBouncer. By default, PgBouncer admits 100 clients but has only
 # 20 connections to the database. In its session mode, a client occupies one of the 20 until it disconnects. A client
 # cannot find out whether that mode is on. So behind any pooler, a process opens fewer connections and closes them soon.
 POOLER_CONNECTIONS = 8
-HOLD_SECONDS = 0.5  # behind a pooler, an idle connection is closed after this time
-POOL_BEHIND_POOLER: dict[str, Any] = {
+POOLER_IDLE_SECONDS = 0.5  # behind a pooler, an idle connection is closed after this time
+POOL_OPTIONS_BEHIND_POOLER: dict[str, Any] = {
     "pool_size": POOLER_CONNECTIONS,
     "pool_use_lifo": True,
-    "pool_recycle": HOLD_SECONDS,
+    "pool_recycle": POOLER_IDLE_SECONDS,
     # -1 turns off the pool's own limit, because the pool miscounts after `close_idle_connections` has emptied it.
     # The class `Database` enforces the limit instead, and reads it from the option "connections" below.
     "max_overflow": -1,
@@ -29,7 +29,7 @@ POOL_BEHIND_POOLER: dict[str, Any] = {
 
 
 def close_idle_connections(engine: Engine) -> None:
-    """From now on, close the engine's connections within HOLD_SECONDS of their last use."""
+    """From now on, close the engine's connections within POOLER_IDLE_SECONDS of their last use."""
     open_connections = WeakSet[object]()
     scheduled = threading.Lock()  # held while a timer is pending, so that there is only one timer
 
@@ -41,7 +41,7 @@ def close_idle_connections(engine: Engine) -> None:
 
     def schedule() -> None:
         if scheduled.acquire(blocking=False):
-            timer = threading.Timer(HOLD_SECONDS, close)
+            timer = threading.Timer(POOLER_IDLE_SECONDS, close)
             timer.daemon = True
             timer.start()
 

@@ -10,7 +10,7 @@ from sqlalchemy.engine import ExceptionContext
 from sqlalchemy.exc import OperationalError
 
 from deployments.jobs.db.database_url import POOLER_OPTION
-from deployments.jobs.db.pool import POOL, POOL_BEHIND_POOLER, close_idle_connections
+from deployments.jobs.db.pool import DIRECT_POOL_OPTIONS, POOL_OPTIONS_BEHIND_POOLER, close_idle_connections
 
 # PostgreSQL settings for each session.
 SETTINGS = {
@@ -73,7 +73,7 @@ def make_postgresql_engine(url: URL, to_json: Callable[[Any], str]) -> Engine:
 def _direct_engine(url: URL, own_options: str, to_json: Callable[[Any], str]) -> Engine | None:
     """Return an engine whose connections keep their settings, or None if the URL leads to a pooler."""
     settings = [f"-c {name}={value}" for name, value in {**SETTINGS, **SERVER_TIMEOUTS, DIRECT_MARKER_SETTING: "on"}.items()]
-    engine = _create(url, " ".join([*settings, own_options]), to_json, **POOL)
+    engine = _create(url, " ".join([*settings, own_options]), to_json, **DIRECT_POOL_OPTIONS)
     if not _is_direct(engine):
         engine.dispose()
         return None
@@ -87,7 +87,7 @@ def _pooled_engine(url: URL, own_options: str, to_json: Callable[[Any], str]) ->
         settings[name.replace("-", "_")] = re.sub(r"\\(.)", r"\1", value)
     routing = OPTION.sub("", own_options).strip()  # for the pooler itself, such as Neon's endpoint=ID
     # A statement that is prepared on one of the pooler's connections is unknown on the next.
-    engine = _create(url, routing, to_json, connect_args={"prepare_threshold": None}, **POOL_BEHIND_POOLER)
+    engine = _create(url, routing, to_json, connect_args={"prepare_threshold": None}, **POOL_OPTIONS_BEHIND_POOLER)
     event.listen(engine, "begin", partial(_set_locally, settings))
     close_idle_connections(engine)
     return engine

@@ -18,7 +18,7 @@ from aiprod_components.files.presence import is_file
 from aiprod_components.files.private_files import make_private, make_private_folder
 from deployments.disks import measure_space
 from deployments.jobs.db.database_errors import SQLITE_LOCKS, sqlite_code
-from deployments.jobs.db.pool import POOL
+from deployments.jobs.db.pool import DIRECT_POOL_OPTIONS
 from deployments.jobs.db.sqlite_files import OpenFiles
 from deployments.jobs.db.sqlite_writers import Turnstile
 
@@ -56,7 +56,7 @@ def make_sqlite_engine(url: URL, to_json: Callable[[Any], str]) -> Engine:
         make_private(Path(f"{file.resolve()}{suffix}"))
     # Without an isolation level the driver starts no transactions by itself; `_begin` does.
     options = {"isolation_level": None, "timeout": BUSY_SECONDS, "cached_statements": CACHED_STATEMENTS}
-    engine = create_engine(url, connect_args=options, json_serializer=to_json, hide_parameters=True, **POOL)
+    engine = create_engine(url, connect_args=options, json_serializer=to_json, hide_parameters=True, **DIRECT_POOL_OPTIONS)
     event.listen(engine, "connect", partial(_set_up, _wal_checkpoint_pages(file)))
     event.listen(engine, "begin", partial(_begin, Turnstile(file)))  # the turnstile makes writing processes take turns
     OpenFiles(file).watch(engine)  # notices if the database's files are removed or replaced

@@ -29,7 +29,7 @@ SPARE_FRACTION = 0.1  # max fraction of the disk for the spare file
 # So the spare file's size is LOG_WRITES_PER_PAGE x the database's size + the log's size, within the two limits above.
 LOG_WRITES_PER_PAGE = 3
 # The max fraction of the spare file that a deletion borrows. The rest lets the database grow when the log is merged into it.
-LOAN_FRACTION = 0.8
+MAX_BORROWED_FRACTION = 0.8
 PIECE_BYTES = 1 << 16  # the step by which the spare file grows or shrinks
 # The log cannot be reused or truncated while a query reads it. These three timeouts limit the wait for such queries.
 WAIT_SECONDS = 5.0  # to reuse the log; also the timeout for locking the spare file
@@ -134,7 +134,7 @@ class SqliteSpace:
             return write() if spare is None else self._run_with_loans(spare, write)
 
     def _run_with_loans[T](self, spare: int, write: Callable[[], T]) -> T:
-        keeping = int(_size(self._spare) * (1 - LOAN_FRACTION))
+        keeping = int(_size(self._spare) * (1 - MAX_BORROWED_FRACTION))
         loan = 0
         while True:
             self._rewind_log(spare, keeping=0)

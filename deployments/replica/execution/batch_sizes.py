@@ -15,7 +15,7 @@ TIMED_STEPS_PER_SIZE = 4
 RETRY_INTERVAL_STEPS = 16  # a batch size that did not raise throughput is tried again once in this many steps
 # After a batch runs out of memory, the batch size is limited for this long. The limit expires because another stage
 # on the GPU may have needed the memory only briefly.
-LIMIT_SECONDS = 300.0
+OOM_LIMIT_SECONDS = 300.0
 
 
 class StepTimes:
@@ -50,7 +50,7 @@ class BatchSizes:
     def __init__(self, max_size: int = 1) -> None:
         self.max_size = max_size
         self._steps = StepTimes()  # its keys are pairs of (kind, batch size)
-        self._refusals = Counter[Hashable]()  # by kind: how often a larger batch was rejected for lack of gain
+        self._rejections = Counter[Hashable]()  # by kind: how often a larger batch was rejected for lack of gain
         self._limits: dict[Hashable, tuple[int, float]] = {}  # by kind: the max size, and when that limit expires
 
     def choose(self, kind: Hashable, waiting: int) -> int:
@@ -72,17 +72,17 @@ class BatchSizes:
             if not larger_seconds:
                 return size
             if size / larger_seconds < MIN_GAIN * best / best_seconds:
-                self._refusals[kind] += 1
-                return best if self._refusals[kind] % RETRY_INTERVAL_STEPS else size
+                self._rejections[kind] += 1
+                return best if self._rejections[kind] % RETRY_INTERVAL_STEPS else size
             best = size
             size = 2 * size
         return best
 
     def note(self, kind: Hashable, size: int, seconds: float) -> None:
-        if len(self._refusals) >= MAX_KINDS:
-            self._refusals.clear()
+        if len(self._rejections) >= MAX_KINDS:
+            self._rejections.clear()
         self._steps.note((kind, size), seconds)
 
     def limit(self, kind: Hashable, max_size: int) -> None:
-        """Limit the batch size of a kind for LIMIT_SECONDS, after a larger batch ran out of memory."""
-        self._limits[kind] = max(max_size, 1), time.monotonic() + LIMIT_SECONDS
+        """Limit the batch size of a kind for OOM_LIMIT_SECONDS, after a larger batch ran out of memory."""
+        self._limits[kind] = max(max_size, 1), time.monotonic() + OOM_LIMIT_SECONDS

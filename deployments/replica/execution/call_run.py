@@ -49,7 +49,7 @@ Inputs = Mapping[str, Envelope | CachedStep]
 
 
 @dataclass(frozen=True)
-class Resources:
+class ReplicaResources:
     """Holds what all calls of a replica share."""
 
     replica: str  # the replica's id, for receipts
@@ -71,7 +71,7 @@ class CallRun:
     """
 
     def __init__(
-        self, order: Order, stage: SwappableStage, resources: Resources, spans: StepSpans, must_yield: threading.Event | None = None
+        self, order: Order, stage: SwappableStage, resources: ReplicaResources, spans: StepSpans, must_yield: threading.Event | None = None
     ) -> None:
         self._must_yield = must_yield
         self._order = order
@@ -96,7 +96,7 @@ class CallRun:
             )
         # A call without a job tracks its progress too, but sends no reports.
         self._progress = CallProgress(count_step=resources.count_step) if self._reporter is None else self._reporter.progress
-        spans.marks = self._progress.marks
+        spans.step_ranges = self._progress.step_ranges
 
     @property
     def work_left(self) -> float:
@@ -113,7 +113,7 @@ class CallRun:
                 return await self._answer(inputs)
         finally:
             # Task and progress refer to each other, and would hold inputs and result until Python collects cycles.
-            self._progress.worked = lambda: 0.0
+            self._progress.compute_seconds = lambda: 0.0
 
     async def leave(self) -> None:
         """Tell the dispatcher that a suspect's call is over. The next call may kill the process before the answer is sent."""
@@ -152,7 +152,7 @@ class CallRun:
             await self._keep(envelope, task),
             may_wait=envelope.nbytes <= LARGE_BYTES,
             receipt=receipt,
-            batches=tuple(self._progress.batches),
+            batches=tuple(self._progress.batch_sizes),
             published=value if isinstance(value, Published) else None,
         )
         return replace(envelope, unsent=unsent)
@@ -204,7 +204,7 @@ class CallRun:
             store = partial(self._cache.store, job.artifacts)
             task.notes = StepNotes(store, note_key(job.claim.id, order.step, job.retried_at), is_over=reporter.is_over)
             # Only the calls of a stepped stage wait between their steps.
-            self._progress.worked = lambda: time.monotonic() - reporter.began_at if task.state is None else task.seconds
+            self._progress.compute_seconds = lambda: time.monotonic() - reporter.began_at if task.state is None else task.seconds
         return task
 
     async def _make_value(self, task: Task) -> Any:
@@ -233,9 +233,9 @@ class CallRun:
     def _compute(self, task: Task) -> Future[Any]:
         """Begin a call, or let it wait for the thread. Calls of a stage that itself only waits do not wait for each other."""
         if not isinstance(self._stage.stage, NotedStage):
-            return self._resources.thread.answer(task)
-        self._resources.remote_call_threads.submit(lambda: task.answer.set_running_or_notify_cancel() and task.begin())
-        return task.answer
+            return self._resources.thread.submit_task(task)
+        self._resources.remote_call_threads.submit(lambda: task.future.set_running_or_notify_cancel() and task.begin())
+        return task.future
 
     def _begin(self) -> Any:
         """Return the stage for a phase that begins. Its weights may have changed while the call waited."""

@@ -69,7 +69,7 @@ class Host:
     def is_hung_for_other_call(self) -> bool:
         """Whether a host thread hangs, and not for the call that is on the device."""
         has_hang = self.threads.hung is not None or self.finishers.threads.hung is not None
-        return has_hang and not self.finishers.is_newest_hung
+        return has_hang and not self.finishers.is_computing_call_hung
 
     def refuse_all_work(self, message: str) -> None:
         """Answer all work with errors from now on."""

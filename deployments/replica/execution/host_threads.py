@@ -83,9 +83,9 @@ class HostThreads:
         for future in futures:
             fail_if_pending(future, UnavailableError(message) if future is self.hung else NotReadyError(message))
 
-    def _forget(self, answer: Future[Any]) -> None:
+    def _forget(self, future: Future[Any]) -> None:
         with self._lock:
-            del self._watched[answer]
+            del self._watched[future]
 
 
 def is_host_thread() -> bool:

@@ -44,58 +44,58 @@ class OutputFinishers:
         self.max_bytes = HOST_BYTES
         self.threads = HostThreads("finish", MAX_HOST_CALLS, niceness=niceness)
         self._held_bytes = 0  # total size of the queued pieces
-        self._receiving: Future[Any] | None = None  # the future result of the call that the compute thread works on
+        self._computing_future: Future[Any] | None = None  # the future result of the call that the compute thread works on
         self._changed = threading.Condition()  # guards the backlogs and `_held_bytes`
 
     @property
-    def is_behind(self) -> bool:
+    def is_over_half_full(self) -> bool:
         """Whether another call would probably have to wait for space in the queue."""
         return self._held_bytes > self.max_bytes / 2
 
     @property
-    def is_newest_hung(self) -> bool:
+    def is_computing_call_hung(self) -> bool:
         """Whether the watchdog has found a hung host thread, and that thread's call is still computing on the device."""
-        return self._receiving is not None and self._receiving is self.threads.hung
+        return self._computing_future is not None and self._computing_future is self.threads.hung
 
     def hand_over(
         self,
-        made: UnfinishedResult[Any],
+        unfinished: UnfinishedResult[Any],
         *,
         check: Callable[[], None] = lambda: None,
         beat: Callable[[], None] = lambda: None,
     ) -> Future[Any]:
-        """Compute `made.pieces` in this thread, while a host thread passes the pieces to `made.finish`.
+        """Compute `unfinished.pieces` in this thread, while a host thread passes the pieces to `unfinished.finish`.
 
-        Return a future for the result of `made.finish`.
+        Return a future for the result of `unfinished.finish`.
 
         Both threads call `check`, which raises if the call is cancelled. While this thread waits for space in the
         queue, it calls `beat` to show its watchdog that it is not hung.
         If computing raises, the host thread's work is dropped, so the call can be repeated from its start.
         """
         backlog = _Backlog()
-        finish = torch.inference_mode()(made.finish)
-        answer = self.threads.submit(partial(finish, self._take_all(backlog, check)))
-        answer.add_done_callback(lambda _: self._drop(backlog))
-        self._receiving = answer
+        finish = torch.inference_mode()(unfinished.finish)
+        future = self.threads.submit(partial(finish, self._take_all(backlog, check)))
+        future.add_done_callback(lambda _: self._drop(backlog))
+        self._computing_future = future
         with torch.inference_mode():
             try:
-                for piece in made.pieces:
+                for piece in unfinished.pieces:
                     while not self._offer(backlog, piece):
                         check()
                         beat()
-                    if backlog.is_dropped:  # the answer has the host's error
+                    if backlog.is_dropped:  # the future has the host's error
                         break
             except BaseException:
-                answer.cancel()
+                future.cancel()
                 self._drop(backlog)
                 raise
             finally:
-                self._receiving = None
-                made.close()
+                self._computing_future = None
+                unfinished.close()
         with self._changed:
             backlog.is_complete = True
             self._changed.notify_all()
-        return answer
+        return future
 
     def _offer(self, backlog: _Backlog, piece: Tensor) -> bool:
         """Add a piece, unless nobody wants it. False: there is no space yet."""

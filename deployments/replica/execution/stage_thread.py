@@ -48,7 +48,7 @@ class _ControlWork:
     """Holds work that belongs to no call, such as loading weights."""
 
     function: Callable[[], Any]
-    answer: Future[Any]
+    future: Future[Any]
 
 
 class StageThread:
@@ -100,10 +100,10 @@ class StageThread:
         """Use this many threads from the next step on. With `auto`, use a fraction of the cores that is recomputed for each step."""
         self._cores.wanted = threads
 
-    def answer(self, task: Task) -> Future[Any]:
+    def submit_task(self, task: Task) -> Future[Any]:
         """Queue a call, and return the future of its result."""
         self._arrive(task, queue=self._arrived)
-        return task.answer
+        return task.future
 
     def check_for_hang(self) -> None:
         """Make the replica broken if this thread or one of the host's hangs. Call it regularly."""
@@ -122,16 +122,16 @@ class StageThread:
             self._arrived.clear()
             self._between_steps.clear()
         for task in [] if self.host.is_hung_for_other_call else [*self._computing, *self.subgroups.computing]:
-            fail_if_pending(task.answer, UnavailableError(message))
+            fail_if_pending(task.future, UnavailableError(message))
         for work in filter(None, (self._running_control_work, *waiting)):
-            fail_if_pending(work.answer, NotReadyError(message))
+            fail_if_pending(work.future, NotReadyError(message))
         self.host.refuse_all_work(message)
         self._woken.set()
 
     def _arrive(self, work: Task | _ControlWork, *, queue: deque[Any]) -> None:
         with self._lock:
             if self._broken_message is not None:
-                fail_if_pending(work.answer, NotReadyError(self._broken_message))
+                fail_if_pending(work.future, NotReadyError(self._broken_message))
                 return
             queue.append(work)
             self._woken.set()
@@ -150,7 +150,7 @@ class StageThread:
                 if not self._begun_tasks and not self._arrived and self._broken_message is None:
                     self._gpu.rest()
             except Exception as error:  # else these calls would wait for ever, and all that follow
-                failed = [task for task in self._begun_tasks if not task.answer.done()] or list(filter(self._take, self._waiting_calls()))
+                failed = [task for task in self._begun_tasks if not task.future.done()] or list(filter(self._take, self._waiting_calls()))
                 log.exception("%d calls of a stage fail", len(failed))
                 self.subgroups.wait()  # the policy will not see these calls any more, and would give their ranks away
                 for task in failed:
@@ -209,7 +209,7 @@ class StageThread:
 
     def _without_held_up(self, tasks: list[Task]) -> list[Task]:
         """Leave out the calls that would wait for the host on the device, if others of the first class can use it as it is."""
-        if not self.host.finishers.is_behind:
+        if not self.host.finishers.is_over_half_full:
             return tasks
         first_class = min(task.priority.job_class for task in tasks)
         others = [task for task in tasks if task.host is None and task.priority.job_class == first_class]
@@ -218,7 +218,7 @@ class StageThread:
     def _run_between_steps(self) -> None:
         with self._lock:
             chore = self._between_steps.popleft() if self._between_steps else None
-        if chore is not None and chore.answer.set_running_or_notify_cancel():
+        if chore is not None and chore.future.set_running_or_notify_cancel():
             self._run_chore(chore)
             self.watchdog.beat()
 
@@ -226,9 +226,9 @@ class StageThread:
         self._running_control_work = chore
         self.watchdog.beat(is_loading=True)
         try:
-            chore.answer.set_result(chore.function())
-        except Exception as error:  # noqa: BLE001 - it is raised where the answer is awaited
-            fail_if_pending(chore.answer, error)
+            chore.future.set_result(chore.function())
+        except Exception as error:  # noqa: BLE001 - it is raised where the future is awaited
+            fail_if_pending(chore.future, error)
         self._running_control_work = None
 
     def _waiting_calls(self) -> list[Task]:
@@ -239,7 +239,7 @@ class StageThread:
         for work in arrived:
             if not isinstance(work, Task):
                 break
-            if work.answer.cancelled():
+            if work.future.cancelled():
                 self._take(work)
             else:
                 calls.append(work)
@@ -251,7 +251,7 @@ class StageThread:
             if self._broken_message is not None:
                 return False
             self._arrived.remove(work)
-        return work.answer.set_running_or_notify_cancel()
+        return work.future.set_running_or_notify_cancel()
 
     def _begin(self, task: Task) -> None:
         if not self._take(task):
@@ -307,7 +307,7 @@ class StageThread:
         computed = [task.state.rows - task.skipped_in(1) for task in tasks]
         is_whole = sum(computed) == rows  # else its time and memory say nothing of other steps
         for task in self._begun_tasks:
-            if task not in tasks and not task.answer.done():
+            if task not in tasks and not task.future.done():
                 task.park()
 
         def step() -> tuple[list[Any], float, float]:
@@ -349,9 +349,9 @@ class StageThread:
             task.advance(state, seconds=seconds * cost / sum(costs), together=len(tasks))
 
     def _drop_answered(self) -> None:
-        answered = [task for task in self._begun_tasks if task.answer.done()]
+        answered = [task for task in self._begun_tasks if task.future.done()]
         self._begun_tasks = [task for task in self._begun_tasks if task not in answered]
-        errors = [task.answer.exception() for task in answered]
+        errors = [task.future.exception() for task in answered]
         for error in filter(is_device_lost, errors):  # before another call meets it, and is blamed
             self.health.mark_broken(describe_device_loss(error))
         if self.health.find_error() is not None:

@@ -23,7 +23,7 @@ from aiprod_components.stages.distributed.rank_group import RankGroup
 from aiprod_components.stages.distributed.subgroup_steps import SteppedState
 from aiprod_components.stages.offloaded_state import OffloadedState
 from deployments.config.settings import StageConfig
-from deployments.replica.execution.batch_sizes import LIMIT_SECONDS
+from deployments.replica.execution.batch_sizes import OOM_LIMIT_SECONDS
 from deployments.replica.execution.task import Task
 from deployments.replica.execution.task_order import TaskOrder
 from deployments.replica.execution.watchdog import Watchdog
@@ -112,7 +112,7 @@ class SubgroupTasks:
         for task in tasks:
             if task.state is not None and len(chosen.get(task, ())) < self.count:
                 task.park()
-        return {task: ranks for task, ranks in chosen.items() if not task.answer.done()}
+        return {task: ranks for task, ranks in chosen.items() if not task.future.done()}
 
     def start(self, task: Task, ranks: range) -> None:
         """Begin a step of a task that has begun."""
@@ -139,7 +139,7 @@ class SubgroupTasks:
         wait(self._steps.values())
 
     def release_answered(self) -> None:
-        self._release([task for task in self._state_holders if task.answer.done() and not task.is_computing])
+        self._release([task for task in self._state_holders if task.future.done() and not task.is_computing])
 
     def _ranks_too_few(self, task: Task) -> int:
         lack = None if task.state is None else self._memory_shortages.get(task.workload)
@@ -150,7 +150,7 @@ class SubgroupTasks:
     ) -> TimedResult | None:
         """Take a step in the thread of its first rank. None: these ranks have too little memory for it."""
         watchdog = self._threads[ranks[0]].watchdog
-        watchdog.beat(elsewhere=None if 0 in ranks else partial(group.activity_of, ranks[0]))
+        watchdog.beat(read_remote_activity=None if 0 in ranks else partial(group.activity_of, ranks[0]))
         if 0 in ranks and threads != torch.get_num_threads():  # each thread has its own number
             torch.set_num_threads(threads)
         started = time.perf_counter()
@@ -166,12 +166,12 @@ class SubgroupTasks:
         return None
 
     def _book(self, task: Task, timed: TimedResult | None) -> None:
-        if task.answer.done():  # it was given up meanwhile
+        if task.future.done():  # it was given up meanwhile
             return
         if timed is None:
-            log.info("a step ran out of memory on %d ranks; videos of its kind get more for %g s", len(task.ranks), LIMIT_SECONDS)
+            log.info("a step ran out of memory on %d ranks; videos of its kind get more for %g s", len(task.ranks), OOM_LIMIT_SECONDS)
             self._memory_shortages[task.workload] = _MemoryShortage(
-                max(len(task.ranks), self._ranks_too_few(task)), time.monotonic() + LIMIT_SECONDS
+                max(len(task.ranks), self._ranks_too_few(task)), time.monotonic() + OOM_LIMIT_SECONDS
             )
             return
         stepped, seconds = timed
@@ -186,7 +186,7 @@ class SubgroupTasks:
         for task in tasks:
             held = self._state_holders.pop(task)
             try:
-                whole = task.stage.rank_group.release(held.ranks, is_wanted=not held.is_whole and not task.answer.done())
+                whole = task.stage.rank_group.release(held.ranks, is_wanted=not held.is_whole and not task.future.done())
             except AiprodError as error:
                 task.fail(error)
             else:

@@ -47,7 +47,7 @@ from deployments.scheduling.job_priority import JobPriority
 # A job that may have crashed a replica is retried alone on a replica (`suspects.py`). So a running call can keep
 # the call of another job out of the replica. If the waiting job is more urgent, the running call stops with this error message.
 YIELDED_MESSAGE = "a replica tries one job at a time after a loss, and a more urgent one goes first"
-NO_ANSWER = object()  # returned in place of a result while the call still has sampler steps to take
+NOT_FINISHED = object()  # returned in place of a result while the call still has sampler steps to take
 
 
 @dataclass(frozen=True)
@@ -97,7 +97,7 @@ class Task:
     deadline_seconds  the time within which the job should end
     checkpoint        saves and restores the sampler state of a long call
     host              the CPU threads that finish the output of a `FinishingStage`. If they take the call over,
-                      the value of `answer` is itself a future of the result.
+                      the value of `future` is itself a future of the result.
     """
 
     def __init__(
@@ -125,14 +125,14 @@ class Task:
         self.job_since = self.since - job_seconds
         self.other_cost = other_cost
         self.deadline = self.since + deadline_seconds
-        self.expected = 0.0  # seconds left, as `TaskOrder` has last estimated them
-        # Where subgroups take the steps, these make it a `RankedCall` of `scheduling/ranks.py`.
+        self.expected_seconds = 0.0  # seconds left, as `TaskOrder` has last estimated them
+        # Where subgroups take the steps, these make it a `MultiGpuCall` of `scheduling/ranks.py`.
         self.due = self.deadline
         self.min_ranks = 1
         self.ranks = range(0)
         self.is_computing = False
         self.job: Hashable = job or object()
-        self.answer = Future[Any]()
+        self.future = Future[Any]()
         self.seconds = 0.0
         self.stage: Any = None
         self.state: Any = None  # the sampler state, if the stage works step by step
@@ -307,7 +307,7 @@ class Task:
         self.progress.advance(state.done, self.steps)
         if state.done < self.steps:
             if self._checkpoint is not None and not self._has_values:
-                return NO_ANSWER  # if it is to be checkpointed or moved, the next step brings the values
+                return NOT_FINISHED  # if it is to be checkpointed or moved, the next step brings the values
             must_leave = self._must_leave
             if self._checkpoint is not None and (must_leave or self._checkpoint.is_due(self._computed_seconds)):
                 self._checkpoint.write(self.stage.save_checkpoint(state), seconds=self._computed_seconds)
@@ -334,7 +334,7 @@ class Task:
 
     def _finish_if_done(self, before: Any) -> Any:
         if self.state.done < self.steps:
-            return NO_ANSWER
+            return NOT_FINISHED
         if isinstance(self.call, Pause):
             self.paused = self.stage.save_checkpoint(self.state)
             self.unpark()
@@ -344,20 +344,20 @@ class Task:
         """Run a part of the work, and answer when it is the last one. The seconds are counted before."""
         started = time.perf_counter()
         failure = None
-        result = NO_ANSWER
+        result = NOT_FINISHED
         try:
             result = self._context.run(function)
-        except Exception as error:  # noqa: BLE001 - it is raised where the answer is awaited
+        except Exception as error:  # noqa: BLE001 - it is raised where the future is awaited
             failure = error
         self.seconds += time.perf_counter() - started
         if failure is not None:
             self.fail(failure)
-        elif result is not NO_ANSWER:
+        elif result is not NOT_FINISHED:
             self.state = self._parked = None
             with suppress(InvalidStateError):  # it was given up as hung
-                self.answer.set_result(result)
+                self.future.set_result(result)
 
     def fail(self, error: Exception) -> None:
         """Answer with an error. An out-of-memory error is recreated: its traceback would keep the work's tensors on the device."""
         self.state = self._parked = None
-        fail_if_pending(self.answer, torch.OutOfMemoryError(str(error)) if is_out_of_memory(error) else error)
+        fail_if_pending(self.future, torch.OutOfMemoryError(str(error)) if is_out_of_memory(error) else error)

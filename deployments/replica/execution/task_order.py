@@ -37,7 +37,7 @@ class TaskOrder:
     def choose(self, tasks: Sequence[Task]) -> list[Task]:
         """Return the task that goes next, then those that may be batched with it. An empty list means wait."""
         for task in tasks:
-            task.expected = self._estimate(task)  # the seconds of work that the task has left
+            task.expected_seconds = self._estimate(task)
         stage_ids = {task.stage_id for task in tasks}  # the stages with waiting calls, as FAMILY.STAGE
         self._gpu.order.waiting = stage_ids  # the weights of these stages are offloaded last
         device = Device(
@@ -55,7 +55,7 @@ class TaskOrder:
     def assign(self, tasks: Sequence[Task], *, count: int) -> list[tuple[Task, range]]:
         """In a replica with `count` ranks (GPUs), return the tasks that take a step now, and the ranks that each gets."""
         for task in tasks:
-            task.expected = max(self._estimate(task), _left_at_own_pace(task))
+            task.expected_seconds = max(self._estimate(task), _left_at_own_pace(task))
             # The call is due before the job's deadline, to leave time for the job's other steps. Their time is
             # estimated as if they ran on one GPU.
             task.due = task.deadline - task.other_cost * self._family_rate(task) * count
@@ -81,7 +81,7 @@ class TaskOrder:
         self._move_seconds = (self._gpu.moving_seconds - moving) or self._move_seconds
         for task, seconds in reversed(before):  # so that the first counts as served last
             self._history = charge(self._history, task, seconds=task.seconds - seconds, now=now)
-            if task.answer.done() and task.answer.exception() is None:
+            if task.future.done() and task.future.exception() is None:
                 self._rates.note((task.stage_id, type(task.call)), task.seconds / task.cost)
                 self._family_seconds[family_of(task.stage_id)] += task.seconds
                 self._family_costs[family_of(task.stage_id)] += task.cost
@@ -116,5 +116,5 @@ class TaskOrder:
 
 def _left_at_own_pace(task: Task) -> float:
     """Return the seconds that a task has left by its mean step. The shortest would miss a deadline where passes are skipped."""
-    taken = len(task.progress.batches)
+    taken = len(task.progress.batch_sizes)
     return (task.steps - task.state.done) * task.seconds / taken if taken else 0.0

@@ -55,12 +55,12 @@ class Watchdog:
         self._reading: _Reading | None = None
         self._active_at = 0.0  # when activity was last seen
 
-    def beat(self, *, is_loading: bool = False, elsewhere: Callable[[], Activity] | None = None) -> None:
+    def beat(self, *, is_loading: bool = False, read_remote_activity: Callable[[], Activity] | None = None) -> None:
         """Note that a piece of work begins. With `is_loading`, the work may wait for a slow disk without showing activity.
 
-        If this thread only waits for another process, pass `elsewhere`, a function that reads that process's activity.
+        If this thread only waits for another process, pass `read_remote_activity`, a function that reads that process's activity.
         """
-        self._beat = _Beat(time.monotonic(), is_loading, elsewhere or watch_this_thread(self._count_operations))
+        self._beat = _Beat(time.monotonic(), is_loading, read_remote_activity or watch_this_thread(self._count_operations))
 
     def rest(self) -> None:
         """Note that the thread has no work."""

@@ -28,9 +28,11 @@ from aiprod_components.errors import ConfigError
 from aiprod_components.stage_table import STAGES
 
 # Names of environment variables.
-GPUS = "AIPROD_CARDS"  # the deployment's GPUs, such as 0,1,2: indices into the node's CUDA_VISIBLE_DEVICES, if that is set
-VAE_MEMORY = "AIPROD_VAE_ROOM_GB"  # the GPU memory in GB that a VAE may use for its tiles
-KEEP_VISIBLE = "RAY_EXPERIMENTAL_NOSET_CUDA_VISIBLE_DEVICES"  # without it, a replica sees only the GPUs that Ray has assigned to it
+GPUS_VARIABLE = "AIPROD_CARDS"  # the deployment's GPUs, such as 0,1,2: indices into the node's CUDA_VISIBLE_DEVICES, if that is set
+VAE_MEMORY_VARIABLE = "AIPROD_VAE_ROOM_GB"  # the GPU memory in GB that a VAE may use for its tiles
+KEEP_VISIBLE_VARIABLE = (
+    "RAY_EXPERIMENTAL_NOSET_CUDA_VISIBLE_DEVICES"  # without it, a replica sees only the GPUs that Ray has assigned to it
+)
 
 # How long a new replica waits for a free GPU. The replica that it replaces keeps its GPU until its calls are finished,
 # which may take up to the stage's `drain_seconds`.
@@ -42,7 +44,7 @@ def take_gpu() -> str | None:
 
     Returns None if the deployment lists no GPUs, so that Ray chooses.
     """
-    return _taken_gpu()[0] if os.environ.get(GPUS) else None
+    return _taken_gpu()[0] if os.environ.get(GPUS_VARIABLE) else None
 
 
 @cache
@@ -50,7 +52,7 @@ def _taken_gpu() -> tuple[str, BaseFileLock]:
     """Lock one of the deployment's GPUs, and return its CUDA name and the lock. `@cache` keeps the lock alive until the process exits."""
     context = ray.get_runtime_context()
     if context.get_placement_group_id() is not None:
-        raise ConfigError(f"{GPUS} does not go with placement_group_bundles; leave it out of the config")
+        raise ConfigError(f"{GPUS_VARIABLE} does not go with placement_group_bundles; leave it out of the config")
     replica = serve.get_replica_context()
     deployment_name = quote(f"{replica.app_name}.{replica.deployment}", safe="")
     folder = Path(tempfile.gettempdir(), f"aiprod-cards-{context.get_node_id()}", deployment_name)
@@ -59,17 +61,17 @@ def _taken_gpu() -> tuple[str, BaseFileLock]:
 
 def named_gpus() -> list[str]:
     """Return CUDA's names for the GPUs of this deployment. Raises ConfigError."""
-    text = os.environ[GPUS]
+    text = os.environ[GPUS_VARIABLE]
     if not re.fullmatch(r"\d+(,\d+)*", text, re.ASCII):
-        raise ConfigError(f"{GPUS} is {text!r}; write the numbers of GPUs, such as 0,1,2")
-    if not os.environ.get(KEEP_VISIBLE):
-        raise ConfigError(f"{GPUS} needs {KEEP_VISIBLE}; set that to '1' beside it")
+        raise ConfigError(f"{GPUS_VARIABLE} is {text!r}; write the numbers of GPUs, such as 0,1,2")
+    if not os.environ.get(KEEP_VISIBLE_VARIABLE):
+        raise ConfigError(f"{GPUS_VARIABLE} needs {KEEP_VISIBLE_VARIABLE}; set that to '1' beside it")
     numbers = [int(each) for each in text.split(",")]
     if not (visible := os.environ.get("CUDA_VISIBLE_DEVICES")):
         return [str(number) for number in numbers]
     names = visible.split(",")
     if max(numbers) >= len(names):
-        problem = f"{GPUS} is {text}, and CUDA_VISIBLE_DEVICES has {len(names)} GPUs"
+        problem = f"{GPUS_VARIABLE} is {text}, and CUDA_VISIBLE_DEVICES has {len(names)} GPUs"
         raise ConfigError(f"{problem}; make the config anew for this machine")
     return [names[number] for number in numbers]
 
@@ -85,7 +87,7 @@ def lock_gpu(gpus: Sequence[str], folder: Path, *, timeout: float) -> tuple[str,
                 lock.acquire(blocking=False)
                 return gpu, lock
         if time.monotonic() >= deadline:
-            problem = f"each of the {len(gpus)} GPUs in {GPUS} has a replica of this deployment"
+            problem = f"each of the {len(gpus)} GPUs in {GPUS_VARIABLE} has a replica of this deployment"
             raise ConfigError(f"{problem}; name more GPUs, or lower num_replicas")
         time.sleep(1)
 
@@ -97,4 +99,4 @@ def read_vae_memory(text: str | None) -> MemoryBudget | None:
     with suppress(ValueError):
         if 0 <= (size := float(text) * 1e9) < math.inf:
             return MemoryBudget(size, size)
-    raise ConfigError(f"{VAE_MEMORY} is {text!r}; write gigabytes, such as 7.5")
+    raise ConfigError(f"{VAE_MEMORY_VARIABLE} is {text!r}; write gigabytes, such as 7.5")

@@ -17,7 +17,7 @@ from aiprod_components.stage_table import VAE_STAGES
 from aiprod_components.stages import stages_on_ranks
 from aiprod_components.stages.vae_memory import budget_in_group, budget_of_replica, total_memory
 from deployments.machine import has_gpu
-from deployments.replica.gpu.choice import VAE_MEMORY, read_vae_memory, take_gpu
+from deployments.replica.gpu.choice import VAE_MEMORY_VARIABLE, read_vae_memory, take_gpu
 from deployments.replica.gpu.identity import current_gpu_uuid, visible_gpu_uuid
 from deployments.telemetry.logs import logger
 
@@ -76,7 +76,7 @@ def granted_vae_memory(
     """Return the GPU memory budget for the VAE tiles of one of this process's stages, or None without a VAE or a GPU."""
     if device.type == "cpu" or stage not in VAE_STAGES:
         return None
-    if (stated := read_vae_memory(os.environ.get(VAE_MEMORY))) is not None:
+    if (stated := read_vae_memory(os.environ.get(VAE_MEMORY_VARIABLE))) is not None:
         return stated
     if ranks > 1 and len(process) > 1 and stages_on_ranks(family, [stage]):
         return budget_in_group(process, memory=total_memory(device), ranks=ranks)

@@ -28,23 +28,23 @@ class EvictionOrder:
         self._expected = [*others[last_use:], *reversed(others[:last_use])]
         self._recent = [*others, stage_id]
 
-    def choose(self, sizes: Mapping[StageSet, int], *, lacking: float) -> list[StageSet]:
-        """Return the groups of weights to offload to free `lacking` bytes, or all groups if they add up to less.
+    def choose(self, sizes: Mapping[StageSet, int], *, bytes_to_free: float) -> list[StageSet]:
+        """Return the groups of weights to offload to free `bytes_to_free` bytes, or all groups if they add up to less.
 
         A group is identified by its `StageSet`, the set of stages that use it. `sizes` has each group's bytes.
         """
         chosen: list[StageSet] = []
-        # Take first the groups whose next use, by any of their stages (`users`), is furthest away.
-        for users in sorted(sizes, key=lambda users: min(map(self._distance, users)), reverse=True):
-            if lacking > 0:
-                chosen.append(users)
-                lacking -= sizes[users]
+        # Take first the groups whose next use, by any of their stages, is furthest away.
+        for group in sorted(sizes, key=lambda group: min(map(self._distance, group)), reverse=True):
+            if bytes_to_free > 0:
+                chosen.append(group)
+                bytes_to_free -= sizes[group]
         # Keep a chosen group on the GPU after all, if the other chosen groups free enough without it.
-        # A negative `lacking` is the number of bytes that would be freed needlessly.
-        for users in chosen[::-1]:
-            if lacking + sizes[users] <= 0:
-                chosen.remove(users)
-                lacking += sizes[users]
+        # A negative `bytes_to_free` is the number of bytes that would be freed needlessly.
+        for group in chosen[::-1]:
+            if bytes_to_free + sizes[group] <= 0:
+                chosen.remove(group)
+                bytes_to_free += sizes[group]
         return chosen
 
     def _distance(self, stage_id: str) -> tuple[bool, bool, int]:

@@ -11,16 +11,16 @@ def call_out_of_memory_error(family: Family, stage: str) -> DeviceMemoryError:
     """Return the error for a stage that ran out of GPU memory during a call."""
     return DeviceMemoryError(
         f"stage {stage} of {family.name} ran out of device memory; ask for a smaller size or fewer frames, "
-        f"or have the operator {_way_out(family, stage)}"
+        f"or have the operator {_advice(family, stage)}"
     )
 
 
 def load_out_of_memory_error(family: Family, stage: str) -> DeviceMemoryError:
     """Return the error for a stage that ran out of GPU memory while it loaded its weights."""
-    return DeviceMemoryError(f"stage {stage} of {family.name} ran out of device memory while it loaded; {_way_out(family, stage)}")
+    return DeviceMemoryError(f"stage {stage} of {family.name} ran out of device memory while it loaded; {_advice(family, stage)}")
 
 
-def _way_out(family: Family, stage: str) -> str:
+def _advice(family: Family, stage: str) -> str:
     """Return advice for the operator: the model options that would reduce this stage's memory, or a larger GPU."""
     helpful = [saving for saving in family.options.savings() if stage in saving.stages]
     if torch.backends.mps.is_available():  # Apple's GPU supports neither of the two FP8 options

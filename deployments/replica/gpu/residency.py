@@ -24,7 +24,7 @@ from aiprod_components.stages.activity import count_allocations
 from aiprod_components.stages.shared_networks import SharedNetworks, Source
 from deployments.replica.gpu.eviction import EvictionOrder
 from deployments.replica.gpu.weight_groups import HostCopies, StageSet, Storages, count_bytes, find_weights, group_by_users
-from deployments.replica.gpu.working_memory import MARGIN, WorkingMemory, WorkKey
+from deployments.replica.gpu.working_memory import SAFETY_FACTOR, WorkingMemory, WorkKey
 from deployments.scheduling.policy import family_of
 from deployments.telemetry.logs import logger
 
@@ -102,7 +102,7 @@ class GPU:
     def expect(self, source: Source) -> None:
         """Free GPU memory for the next network of the stage that is loading, and for its warm-up."""
         if self._can_move and self._has_others(self._loading):
-            self._free(MARGIN * source.resident_bytes() + self._spare_bytes(), stage_id=self._loading)
+            self._free(SAFETY_FACTOR * source.resident_bytes() + self._spare_bytes(), stage_id=self._loading)
 
     def hold(self, network: object) -> None:
         """Keep a network on the device for the stage that is loading, also if loading runs out of memory and is repeated."""
@@ -167,43 +167,43 @@ class GPU:
             if self._has_neighbours and not self.is_cpu:  # which cannot ask it to free memory
                 drop_loras(only_spare=True)
 
-    def _run_or_evict[T](self, need: WorkKey, work: Callable[[], T]) -> T:
+    def _run_or_evict[T](self, work_key: WorkKey, work: Callable[[], T]) -> T:
         try:
-            return self._run_or_drop_loras(need, work)
+            return self._run_or_drop_loras(work_key, work)
         except Exception as error:
-            if not (is_out_of_memory(error) and self._can_move and self._has_others(need.stage_id)):
+            if not (is_out_of_memory(error) and self._can_move and self._has_others(work_key.stage_id)):
                 raise
-        log.warning("stage %s ran out of memory; all other weights leave the device, and it tries again", need.stage_id)
+        log.warning("stage %s ran out of memory; all other weights leave the device, and it tries again", work_key.stage_id)
         self.recover()  # outside of the `except`: until its end the error holds what the work had on the device
-        self._free(math.inf, stage_id=need.stage_id)
-        return self._run(need, work)
+        self._free(math.inf, stage_id=work_key.stage_id)
+        return self._run(work_key, work)
 
-    def _run_or_drop_loras[T](self, need: WorkKey, work: Callable[[], T]) -> T:
+    def _run_or_drop_loras[T](self, work_key: WorkKey, work: Callable[[], T]) -> T:
         try:
-            return self._run(need, work)
+            return self._run(work_key, work)
         except Exception as error:
             if not is_out_of_memory(error) or not (pause_graphs() | bool(drop_loras())):
                 raise
         self.recover()
-        return self._run(need, work)
+        return self._run(work_key, work)
 
-    def _run[T](self, need: WorkKey, work: Callable[[], T]) -> T:
+    def _run[T](self, work_key: WorkKey, work: Callable[[], T]) -> T:
         if not self._can_move:
             return work()
-        self.order.note(need.stage_id)
-        self._free_memory(need)
+        self.order.note(work_key.stage_id)
+        self._free_memory(work_key)
         self.memory.reset_peak_memory_stats()
         before = self.memory.memory_allocated()
         made = work()
         # What the work leaves on the device, such as the weights that it loads, is allocated already.
-        self._working.note(need, self.memory.max_memory_allocated() - max(before, self.memory.memory_allocated()))
+        self._working.note(work_key, self.memory.max_memory_allocated() - max(before, self.memory.memory_allocated()))
         return made
 
-    def _free_memory(self, need: WorkKey) -> None:
+    def _free_memory(self, work_key: WorkKey) -> None:
         """Bring a stage's weights to the device, with free memory for its work beside them."""
-        stage_id = need.stage_id
+        stage_id = work_key.stage_id
         groups = self._away_of(stage_id)
-        working = self._working.expect(need, spare=self._spare_bytes())
+        working = self._working.expect(work_key, spare=self._spare_bytes())
         self._free(sum(group.nbytes for group in groups) + working, stage_id=stage_id)
         if not groups:
             return
@@ -243,7 +243,7 @@ class GPU:
         groups = group_by_users(weights)
         self._resident = set(groups)
         sizes = {users: count_bytes(group) for users, group in groups.items() if stage_id not in users}
-        if chosen := self.order.choose(sizes, lacking=nbytes - self.free_bytes()):
+        if chosen := self.order.choose(sizes, bytes_to_free=nbytes - self.free_bytes()):
             self._move_out([_OffloadedGroup(users, groups[users], sizes[users]) for users in chosen], instead=stage_id)
 
     def _move_out(self, groups: list[_OffloadedGroup], *, instead: str) -> None:

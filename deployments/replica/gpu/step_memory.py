@@ -6,7 +6,7 @@ from itertools import accumulate
 
 from deployments.replica.execution.batch_sizes import MAX_KINDS
 from deployments.replica.gpu.residency import GPU
-from deployments.replica.gpu.working_memory import MARGIN
+from deployments.replica.gpu.working_memory import SAFETY_FACTOR
 
 
 class StepMemory:
@@ -31,7 +31,7 @@ class StepMemory:
         if len(rows) == 1 or kind not in self._row_bytes:
             return len(rows)
         free = self._gpu.free_bytes()  # other stages may share the GPU
-        row_bytes = MARGIN * self._row_bytes[kind]  # with a safety margin
+        row_bytes = SAFETY_FACTOR * self._row_bytes[kind]  # with a safety margin
         # Count the requests, in order, for which the running total of rows still fits.
         fitting = sum(row_bytes * total <= free for total in accumulate(rows))
         return max(fitting, 1)

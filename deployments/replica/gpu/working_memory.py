@@ -17,7 +17,7 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-MARGIN = 1.1  # safety factor for fragmentation in the allocator
+SAFETY_FACTOR = 1.1  # safety factor for fragmentation in the allocator
 MAX_SIZES = 1000  # the table of measurements is cleared when it has this many entries, so that it cannot grow forever
 
 
@@ -47,23 +47,23 @@ class WorkingMemory:
         self._measured: dict[WorkKey, int] = {}  # the highest peak so far, in bytes
         self._latest = defaultdict[str, dict[bool, int]](dict)  # the latest peak in bytes, as [stage_id][is_step]
 
-    def note(self, need: WorkKey, nbytes: int) -> None:
-        """Record `nbytes`, the peak memory of the work that the key `need` describes."""
+    def note(self, work_key: WorkKey, nbytes: int) -> None:
+        """Record `nbytes`, the peak memory of the work that `work_key` describes."""
         if len(self._measured) >= MAX_SIZES:
             self._measured.clear()
-        if need.estimate is not None and nbytes > need.estimate and need not in self._measured:
-            log.info("stage %s needed %.2f GB, and had estimated %.2f", need.stage_id, nbytes / 1e9, need.estimate / 1e9)
-        self._measured[need] = max(nbytes, self._measured.get(need, 0))
-        self._latest[need.stage_id][need.is_step] = nbytes
+        if work_key.estimate is not None and nbytes > work_key.estimate and work_key not in self._measured:
+            log.info("stage %s needed %.2f GB, and had estimated %.2f", work_key.stage_id, nbytes / 1e9, work_key.estimate / 1e9)
+        self._measured[work_key] = max(nbytes, self._measured.get(work_key, 0))
+        self._latest[work_key.stage_id][work_key.is_step] = nbytes
 
     def latest(self, stage_id: str) -> float:
         """Return the bytes that a stage needs for more work like its last."""
-        return MARGIN * max(self._latest[stage_id].values(), default=0)
+        return SAFETY_FACTOR * max(self._latest[stage_id].values(), default=0)
 
-    def expect(self, need: WorkKey, *, spare: float) -> float:
+    def expect(self, work_key: WorkKey, *, spare: float) -> float:
         """Return the bytes that the work will need. A call of a new size without an estimate gets at least `spare` bytes."""
-        if need.size is None:
-            return self.latest(need.stage_id)
-        if need in self._measured:
-            return MARGIN * self._measured[need]
-        return max(self.latest(need.stage_id), spare) if need.estimate is None else need.estimate
+        if work_key.size is None:
+            return self.latest(work_key.stage_id)
+        if work_key in self._measured:
+            return SAFETY_FACTOR * self._measured[work_key]
+        return max(self.latest(work_key.stage_id), spare) if work_key.estimate is None else work_key.estimate

@@ -17,7 +17,7 @@ from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.values import NPY
 from deployments.jobs.records import Job
 from deployments.service.documents.videos import requested_of
-from deployments.service.job_plans import load_job_request, read_counted
+from deployments.service.job_plans import load_job_request, read_within_budget
 from deployments.service.parsing.body import Body, drop_unknown_empty
 from deployments.service.parsing.job_options import JobFields, inherited_options
 from deployments.service.parsing.other_clients import errors_as_sent, translate
@@ -43,7 +43,7 @@ REFERENCE = "reference_video"  # the request field for the video that an edit ch
 # An edit inherits `size`, `num_frames` and `fps` from its source video, unless the request's body sets them.
 # A field is not inherited either if the body sets one of the fields that are listed with it. For example, `size` is not
 # inherited if the body sets `width`, and `num_frames` is not inherited if the body chooses a `model`.
-INHERITED = {"size": ("width", "height", *SHAPE_FIELDS), "num_frames": ("seconds", "fps", "model"), "fps": ()}
+INHERITED_UNLESS_SET = {"size": ("width", "height", *SHAPE_FIELDS), "num_frames": ("seconds", "fps", "model"), "fps": ()}
 
 RequestWithWarnings = tuple[VideoRequest, list[str]]  # a new request, and warnings for its client
 
@@ -141,7 +141,9 @@ class DerivedRequests:
             raise InvalidRequestError(f"video {source.id} is a still; send it as input_reference of a new video instead", field="video")
         if source.record.get("output_format") == NPY:
             raise InvalidRequestError(f"video {source.id} is an npy file; make it as mp4 with the same seed, and edit that", field="video")
-        inherited = {name: value for name, value in _edit_shape(source).items() if body.fields.keys().isdisjoint(INHERITED[name])}
+        inherited = {
+            name: value for name, value in _edit_shape(source).items() if body.fields.keys().isdisjoint(INHERITED_UNLESS_SET[name])
+        }
         defaults = {"model": source.family, **inherited, **inherited_options(source)}
         if not body.is_json:
             defaults = {name: value if isinstance(value, str) else json.dumps(value) for name, value in defaults.items()}
@@ -169,7 +171,7 @@ class DerivedRequests:
     def _video(self, source: Job) -> bytes:
         assert source.output is not None, "a completed job has an output"
         try:
-            return read_counted(file_key(source.output["prefix"], "video"), self._storage, self._charge)
+            return read_within_budget(file_key(source.output["prefix"], "video"), self._storage, self._charge)
         except MissingArtifactError as error:
             raise NotFoundError(f"the file of video {source.id} does not exist any more", field="video") from error
 

@@ -19,7 +19,7 @@ from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.pipelines.retake import Retake, possible_rate
 from aiprod_components.values import Footage, InputAudio, InputImage, Loss
 from deployments.service.parsing.body import Body
-from deployments.service.parsing.shapes import Change
+from deployments.service.parsing.shapes import FieldChange
 
 FRAME_RATE_REL_TOLERANCE = 0.002  # relative tolerance within which frame rates count as equal, such as 29.97 and 30
 RETAKE_TOLERANCE_SECONDS = 0.2  # a retake regenerates a time span of a video; the span may grow by this many seconds without a warning
@@ -142,7 +142,7 @@ def size_warnings(request: VideoRequest, clip: Footage, *, strict: bool) -> list
     return [warning]
 
 
-def changed_span(request: VideoRequest, *, family: Family, strict: bool) -> list[Change]:
+def changed_span(request: VideoRequest, *, family: Family, strict: bool) -> list[FieldChange]:
     """Return how the ends of a retake's span move to whole latent frames. Small moves count only for a `strict` request."""
     if not isinstance(request, Retake) or request.span[0] >= request.span[1]:
         return []

@@ -83,7 +83,7 @@ from deployments.service.parsing.media_fit import (
 from deployments.service.parsing.model_names import ModelNames
 from deployments.service.parsing.other_clients import FIELDS as OTHER_FIELDS
 from deployments.service.parsing.other_clients import TURNED_OFF, ByModel, errors_as_sent, list_references, translate, translate_for
-from deployments.service.parsing.shapes import Change, Shape, split_shape
+from deployments.service.parsing.shapes import FieldChange, Shape, split_shape
 from deployments.service.parsing.uploads import MEDIA, MEDIA_NAMES, Uploads, unwrap_media
 
 # Maps a field's name in a pipeline's request to its name in a client's body, where the two differ.
@@ -450,7 +450,7 @@ def _absent_fields(family: Family, pipeline: str) -> dict[str, str]:
     return {name: way_out for own, way_out in absent.items() for name in MEDIA.get(own, [RENAMED.get(own, own)])}
 
 
-def _parse_with_shape(given: dict[str, Any], shape: Shape | None, *, family: Family) -> tuple[VideoRequest, list[Change]]:
+def _parse_with_shape(given: dict[str, Any], shape: Shape | None, *, family: Family) -> tuple[VideoRequest, list[FieldChange]]:
     """Parse a request whose size may follow from a shape. Return it, and what it lacks of the shape."""
     request = parse_request(given, family=family)
     if shape is None:
@@ -607,7 +607,7 @@ def _fit(request: VideoRequest, validated_fields: VideoFields, *, family: Family
         longest = math.floor(100 * lengths[-1] / rate) / 100
         raise InvalidRequestError(f"seconds must be at most {longest:g} at {rate:g} fps, got {seconds:g}", field="seconds")
     fitted = request.fitted(family, frames=None if seconds is None else seconds * rate)
-    changes: list[Change] = []
+    changes: list[FieldChange] = []
     if seconds is not None:
         changes += changed_seconds(seconds, num_frames=fitted.num_frames, rate=rate)
     elif fitted.num_frames != request.num_frames:
@@ -619,14 +619,14 @@ def _fit(request: VideoRequest, validated_fields: VideoFields, *, family: Family
     return fitted, describe_changes(changes, family=family, strict=validated_fields.strict)
 
 
-def changed_seconds(seconds: float, *, num_frames: int, rate: float) -> list[Change]:
+def changed_seconds(seconds: float, *, num_frames: int, rate: float) -> list[FieldChange]:
     """Return the change from the asked `seconds` to so many frames, if it is one: 5 s at 24 fps are 121 frames as well as 120."""
     if abs(num_frames - max(round(seconds * rate), 1)) <= 1:
         return []
     return [("seconds", f"{seconds:g}", f"{num_frames / rate:.4f}".rstrip("0").rstrip("."))]
 
 
-def describe_changes(changes: Sequence[Change], *, family: Family, strict: bool) -> list[str]:
+def describe_changes(changes: Sequence[FieldChange], *, family: Family, strict: bool) -> list[str]:
     """Return a warning for each change. Raises InvalidRequestError for the first one of a `strict` request."""
     if strict and changes:
         field, given, possible = changes[0]

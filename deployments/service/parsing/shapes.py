@@ -13,7 +13,7 @@ RATIO = re.compile(r"(\d{1,5}(?:\.\d{1,5})?) ?: ?(\d{1,5}(?:\.\d{1,5})?)", re.AS
 RESOLUTION = re.compile(r"([1-9]\d{1,3})p", re.ASCII)  # a resolution such as 720p, which gives the shorter side in pixels
 NAMED_RESOLUTIONS = {"1k": 1024, "2k": 1440, "4k": 2160}  # the shorter side in pixels
 
-Change = tuple[str, str, str]  # a field's name, the value that was asked for, and the value that is used instead
+FieldChange = tuple[str, str, str]  # a field's name, the value that was asked for, and the value that is used instead
 
 
 @dataclass(frozen=True)
@@ -41,8 +41,8 @@ class Shape:
         # Limiting each side alone would distort the aspect ratio, so both sides are chosen together.
         return sizes.nearest(width, height)
 
-    def changes(self, size: Size, *, resolution_tolerance: float = 0.0) -> list[Change]:
-        """Compare `size` with the requested aspect ratio and resolution, and return a `Change` for each one that differs.
+    def changes(self, size: Size, *, resolution_tolerance: float = 0.0) -> list[FieldChange]:
+        """Compare `size` with the requested aspect ratio and resolution, and return a `FieldChange` for each one that differs.
 
         The aspect ratio may be off by ASPECT_TOLERANCE, and the shorter side by `resolution_tolerance`. Both are fractions.
         """

@@ -18,7 +18,7 @@ from aiprod_components.plan import Plan
 from aiprod_components.stage_table import SAMPLING_STAGES
 from deployments.jobs.db.threads import in_database_thread
 from deployments.jobs.live import CompletedJob, LiveJobs
-from deployments.jobs.work import Task, from_text, graph_of
+from deployments.jobs.work import Task, task_graph_of, tasks_from_text
 from deployments.service.documents.catalogue import Expected
 
 READ_JOBS = 200  # recent jobs that are read per query
@@ -49,7 +49,7 @@ class Estimator:
         read = partial(self._jobs.completed_since, self._learned_at, limit=READ_JOBS)
         with suppress(DatabaseUnavailableError):  # without the database, estimate from the earlier measurements
             self._learn(await in_database_thread(read, seconds=READ_SECONDS))
-        tasks = graph_of(plan).tasks  # one task for each step of the plan, with its stage and work units
+        tasks = task_graph_of(plan).tasks  # one task for each step of the plan, with its stage and work units
         # The steps that dominate the time: those that run a sampler, and the largest one.
         heavy = [task for task in tasks if task.stage in SAMPLING_STAGES]
         heavy.append(max(tasks, key=lambda task: task.units))
@@ -67,7 +67,7 @@ class Estimator:
         known_until = self._learned_at  # another request may have read the same jobs meanwhile
         for job in (job for job in completed if job.at > known_until):
             self._learned_at = job.at
-            tasks = {task.step: task for task in from_text(job.family, job.work)}
+            tasks = {task.step: task for task in tasks_from_text(job.family, job.work)}
             for receipt in job.receipts:
                 task = tasks.get(receipt["step"])
                 if task is not None and not receipt["cache_hit"]:

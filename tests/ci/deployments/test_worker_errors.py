@@ -8,7 +8,7 @@ import pytest
 
 from aiprod.cli.serving.local_server import ServerError, free_port, running_server
 from aiprod.default_config import DEFAULT_CONFIG
-from deployments.local.cluster import LOGS, REASON_FILE, noting_errors
+from deployments.local.cluster import LOGS_LINK, REASON_FILE, noting_errors
 from deployments.local.worker_errors import describe_failed_worker
 
 NO_CORE = "import resource; resource.setrlimit(resource.RLIMIT_CORE, (0, 0))"
@@ -44,8 +44,8 @@ def run_worker(code: str, log: Path) -> None:
     ],
 )
 def test_a_failed_start_names_the_workers_error(tmp_path: Path, code: str, log: str, error: str) -> None:
-    (tmp_path / LOGS).mkdir()
-    run_worker(code, tmp_path / LOGS / log)
+    (tmp_path / LOGS_LINK).mkdir()
+    run_worker(code, tmp_path / LOGS_LINK / log)
     with pytest.raises(RuntimeError), noting_errors(tmp_path):
         raise RuntimeError("The actor died")
     assert f"The actor died; a worker process failed: {error}" in (tmp_path / REASON_FILE).read_text()

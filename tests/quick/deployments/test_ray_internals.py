@@ -20,13 +20,13 @@ from tests.support.sources import SOURCES
 
 NAMES = {name: value for name, value in vars(ray_internals).items() if isinstance(value, Lazy | str) and not name.startswith("_")}
 TEXTS = {
-    "accepted_call": lambda name: hasattr(DeploymentResponse, name),
+    "accepted_call_method": lambda name: hasattr(DeploymentResponse, name),
     "deployment_config": lambda name: name in {field.name for field in dataclasses.fields(ReplicaContext)},
     "dashboard_key": lambda key: key.encode() == ray_constants.DASHBOARD_ADDRESS.encode() == ray_constants.KV_NAMESPACE_DASHBOARD,
     "without_current_folder": lambda name: name in inspect.signature(JobConfig).parameters,
     "services_logger": find_spec,
-    "keep_handlers": lambda name: hasattr(gRPCGenericServer, name),
-    "make_handler": lambda name: name in inspect.signature(gRPCGenericServer).parameters,
+    "keep_handlers_method": lambda name: hasattr(gRPCGenericServer, name),
+    "make_handler_method": lambda name: name in inspect.signature(gRPCGenericServer).parameters,
 }
 PRODUCT = {
     path: source

@@ -7,7 +7,7 @@ import pytest
 from deployments.config.settings import ApiArgs
 from deployments.dispatcher.job_planner import plan_job
 from deployments.jobs.records import Claim
-from deployments.messages.weights import Weights
+from deployments.messages.weights import WeightFingerprints
 from deployments.results.erasure import Eraser
 from deployments.results.index import CachedResult, ResultIndex
 from deployments.storage.artifacts import file_key, step_key, video_prefix
@@ -37,7 +37,7 @@ class Jobs:
     def claim(self, weights="old"):
         job = self.storage.jobs.claim("tester", 60, ["miniature"])
         results = plan_job(job, args=self.args, families={"miniature": FAMILY}, storage=self.storage).results(
-            Weights(weights), args=self.args, storage=self.storage
+            WeightFingerprints(weights), args=self.args, storage=self.storage
         )
         results.found = results.find(is_repeated=job.attempt > 1)
         return results

@@ -15,7 +15,7 @@ from aiprod_components.values import Finding
 from deployments.config.settings import ApiArgs
 from deployments.dispatcher.dispatcher import Dispatcher
 from deployments.jobs.records import Job, NewJob
-from deployments.jobs.work import graph_of, to_text
+from deployments.jobs.work import task_graph_of, tasks_to_text
 from deployments.messages.envelope import Envelope
 from deployments.messages.orders import CachedStep, Order, Published, Report
 from deployments.replica.result_cache import ResultCache
@@ -134,7 +134,7 @@ def new_job(
     known: dict[str, Any] = {
         "traceparent": traceparent,
         "webhook_url": webhook_url,
-        "work": to_text(graph_of(request.plan(FAMILY))) if with_work else None,
+        "work": tasks_to_text(task_graph_of(request.plan(FAMILY))) if with_work else None,
     }
     return NewJob(f"video_{number:032x}", "a", "miniature", request.pipeline, record, {}, 1.0, 0, **known)
 

@@ -21,7 +21,7 @@ from deployments.jobs.tables import is_claimed, jobs
 from deployments.moderation.moderator import Moderator
 from deployments.replica.replica import SharedReplica, StageReplica
 from deployments.service.parsing.request_reader import RequestReader
-from deployments.storage.artifacts import MARKER
+from deployments.storage.artifacts import DATABASE_MARKER_KEY
 from testbed.servers.one_process import args_of
 from testbed.servers.serve_stand_in import ServeStandIn
 from tests.support.components.media.fixtures import read_here
@@ -164,7 +164,7 @@ class TracedServer:
             for file in (root / folder / name for name in names):
                 with suppress(FileNotFoundError):
                     sizes[str(file.relative_to(root))] = file.stat().st_size
-        del sizes[MARKER]
+        del sizes[DATABASE_MARKER_KEY]
         return sizes
 
     def close(self):

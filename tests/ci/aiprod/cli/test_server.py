@@ -23,7 +23,7 @@ from aiprod_client import Client
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import ConfigError
 from deployments.config.settings import FamilyArgs
-from deployments.server_events import EVENTS_PIPE, JobEnded, StageState, send_event
+from deployments.server_events import EVENTS_PIPE_VARIABLE, JobEnded, StageState, send_event
 from deployments.storage.data_folder import claim_folder
 from testbed.servers.api import make_api
 from tests.support.wording import mentions
@@ -194,7 +194,7 @@ def test_the_command_line_adds_to_the_config() -> None:
 def test_each_video_that_is_made_is_a_line(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     said = ["video_1 completed in 6.1 s", "video_2 failed in 0.4 s: the stage has no memory left"]
     os.mkfifo(events := tmp_path / "events")
-    monkeypatch.setenv(EVENTS_PIPE, str(events))
+    monkeypatch.setenv(EVENTS_PIPE_VARIABLE, str(events))
 
     def work() -> None:
         send_event(JobEnded("video_1", "completed", 6.1))

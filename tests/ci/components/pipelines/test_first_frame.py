@@ -14,7 +14,7 @@ from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.features.first_frame import plan_video
 from aiprod_components.plan import cost_of, describe, fill, identify
 from aiprod_components.values import InputImage, Video, VideoShape
-from deployments.jobs.work import from_text, graph_of, to_text
+from deployments.jobs.work import task_graph_of, tasks_from_text, tasks_to_text
 from tests.support.bodies import picture
 
 FAMILY = make_family("miniature").without_audio()
@@ -56,7 +56,7 @@ def test_its_steps_are_planned_counted_and_found_again_as_the_other_models() -> 
     plan = plan_of(first_frame_model=PAINTER.name)
     families = {step["name"]: step.get("family") for step in describe(plan)["steps"]}
     assert families["still"] == families["still_draft"] == PAINTER.name and families["draft"] is families["video"] is None
-    tasks = {task.step: task.deployment for task in from_text(FAMILY.name, to_text(graph_of(plan)))}
+    tasks = {task.step: task.deployment for task in tasks_from_text(FAMILY.name, tasks_to_text(task_graph_of(plan)))}
     assert (tasks["still"], tasks["video"]) == ("painter-1.5.vae_decoder", "miniature.vae_decoder")
     before, after = (identify(plan, fingerprint="f", own={"painter-1.5.denoiser": own}) for own in ("old", "new"))
     assert {name for name in before if before[name] == after[name]} == {"still_prompt", "prompt"}

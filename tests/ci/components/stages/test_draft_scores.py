@@ -43,7 +43,7 @@ def choice(stages: LocalStages) -> ChooseDraft:
 
 
 def test_a_clean_draft_is_better_than_one_that_melts_or_shows_something_else(stages: LocalStages, choice: ChooseDraft) -> None:
-    best = StageThread("denoiser").answer(Task(choice, lambda: stages["denoiser"], progress=CallProgress())).result()
+    best = StageThread("denoiser").submit_task(Task(choice, lambda: stages["denoiser"], progress=CallProgress())).result()
     assert torch.equal(best.video, cast(Latents, choice.drafts[1]).video) and 0.8 < best.score <= 1
 
 

@@ -12,7 +12,7 @@ from deployments.dispatcher import claim_loop
 from deployments.dispatcher import dispatcher as dispatching
 from deployments.jobs.db import notifications
 from deployments.jobs.db.database import open_database
-from deployments.jobs.db.notifications import CHANGED, QUEUED, Listener
+from deployments.jobs.db.notifications import CHANGED_CHANNEL, QUEUED_CHANNEL, Listener
 from deployments.jobs.records import Claim
 from deployments.jobs.store import JobStore
 from deployments.service import watcher
@@ -34,7 +34,7 @@ def only_listens(claims):
 def test_what_a_client_would_see_is_announced_and_a_cut_connection_is_made_anew(postgres, monkeypatch):
     monkeypatch.setattr(notifications, "RECONNECT_SECONDS", 0.01)
     database = open_database(postgres.create_database("announced"))  # other tests' notifications may still be on their way
-    store, heard = JobStore(database, QueueArgs()), {QUEUED: [], CHANGED: []}
+    store, heard = JobStore(database, QueueArgs()), {QUEUED_CHANNEL: [], CHANGED_CHANNEL: []}
 
     async def run():
         for channel, payloads in heard.items():
@@ -44,19 +44,19 @@ def test_what_a_client_would_see_is_announced_and_a_cut_connection_is_made_anew(
         held = Claim.of(claim(store))
         assert store.pin(held, "weights") and store.heartbeat([held], LEASE)
         assert store.report_all({held: ({}, [])})
-        await until(lambda: len(heard[CHANGED]) == 2 and len(heard[QUEUED]) == 2)
+        await until(lambda: len(heard[CHANGED_CHANNEL]) == 2 and len(heard[QUEUED_CHANNEL]) == 2)
         assert store.release(held)
-        await until(lambda: len(heard[CHANGED]) == 3 and len(heard[QUEUED]) == 3)
+        await until(lambda: len(heard[CHANGED_CHANNEL]) == 3 and len(heard[QUEUED_CHANNEL]) == 3)
         assert store.cancel(job.tenant, job.id)
-        await until(lambda: len(heard[CHANGED]) == 4)
+        await until(lambda: len(heard[CHANGED_CHANNEL]) == 4)
         with database.write() as connection:
             connection.execute(text("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE query LIKE 'LISTEN%'"))
-        await until(lambda: len(heard[CHANGED]) == 5 and len(heard[QUEUED]) == 4)
+        await until(lambda: len(heard[CHANGED_CHANNEL]) == 5 and len(heard[QUEUED_CHANNEL]) == 4)
         return job.id
 
     job_id = asyncio.run(run())
     database.close()
-    assert heard == {QUEUED: [None, "", "", None], CHANGED: [None, job_id, job_id, job_id, None]}
+    assert heard == {QUEUED_CHANNEL: [None, "", "", None], CHANGED_CHANNEL: [None, job_id, job_id, job_id, None]}
 
 
 def test_a_job_is_claimed_and_its_end_is_seen_without_a_poll_or_a_call(postgres, tmp_path, monkeypatch):

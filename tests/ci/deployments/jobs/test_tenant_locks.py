@@ -11,7 +11,7 @@ from deployments.config.settings import DispatcherConfig, QueueArgs
 from deployments.dispatcher.claim_loop import ClaimLoop
 from deployments.dispatcher.known_stages import StageAvailability
 from deployments.jobs.db.announcer import Announcer
-from deployments.jobs.db.notifications import CHANGED, Listener
+from deployments.jobs.db.notifications import CHANGED_CHANNEL, Listener
 from deployments.jobs.records import Claim
 from deployments.jobs.tenants import Tenant, TenantStore
 from deployments.scheduling.job_priority import JobClass, JobPriority
@@ -76,12 +76,12 @@ def test_no_transaction_that_writes_notifies(store, database, monkeypatch):
 
     async def run():
         heard = asyncio.Queue()
-        Listener(database, CHANGED, heard.put_nowait).start()
+        Listener(database, CHANGED_CHANNEL, heard.put_nowait).start()
         await heard.get()
         create(store)
         store.finish(Claim.of(claim(store)), {}, [], None)
         with database.write() as connection:
-            connection.execute(select(func.pg_notify(CHANGED, "the end")))
+            connection.execute(select(func.pg_notify(CHANGED_CHANNEL, "the end")))
         assert await heard.get() == "the end"
 
     asyncio.run(asyncio.wait_for(run(), 60))

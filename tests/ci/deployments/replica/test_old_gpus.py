@@ -22,7 +22,7 @@ from aiprod_components.errors import ConfigError
 from aiprod_components.stages.gpu_check import check_gpu
 from deployments.config.view import ServeConfig
 from deployments.replica.gpu import device, identity
-from deployments.replica.gpu.choice import GPUS
+from deployments.replica.gpu.choice import GPUS_VARIABLE
 from deployments.replica.gpu.out_of_memory import call_out_of_memory_error
 from tests.support.aiprod.training.gpus import pretend_gpu
 
@@ -108,7 +108,7 @@ def test_a_model_that_is_too_large_for_an_old_gpu_is_not_told_to_leave_float32()
 def test_an_old_gpu_beside_a_newer_one_is_left_unused():
     config = generated_config.make_config(estimate_costs({"name": "miniature"}, L4), [T4, L4]).config
     actors = [each.get("ray_actor_options", {}) for each in config["applications"][0]["deployments"]]
-    assert {each["runtime_env"]["env_vars"][GPUS] for each in actors if each.get("num_gpus")} == {"1"}
+    assert {each["runtime_env"]["env_vars"][GPUS_VARIABLE] for each in actors if each.get("num_gpus")} == {"1"}
 
 
 def test_a_config_in_bfloat16_is_refused_before_the_start(monkeypatch):

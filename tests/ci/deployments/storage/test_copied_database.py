@@ -7,7 +7,7 @@ import psycopg
 import pytest
 
 from aiprod_components.errors import ConfigError, StoreRefusedError, StoreUnavailableError
-from deployments.storage.artifacts import MARKER, ArtifactStore
+from deployments.storage.artifacts import DATABASE_MARKER_KEY, ArtifactStore
 from testbed.servers.postgres import find_programs, running_postgres
 from tests.support.commands import refused
 from tests.support.storage import Site
@@ -89,7 +89,7 @@ def test_a_data_folder_with_its_store_elsewhere_can_be_moved_but_not_copied(tmp_
 
 
 def test_a_marker_without_a_location_gets_that_of_the_next_start(site, tmp_path):
-    site.api.storage.artifacts.put(MARKER, site.api.storage.database.identity.encode())
+    site.api.storage.artifacts.put(DATABASE_MARKER_KEY, site.api.storage.database.identity.encode())
     site.start()
     with pytest.raises(ConfigError, match="is a copy"):
         copy_database(site, tmp_path / "staging").start()

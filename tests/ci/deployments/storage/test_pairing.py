@@ -9,7 +9,7 @@ import pytest
 
 from aiprod_components.errors import ConfigError, DatabaseUnavailableError, StoreUnavailableError
 from deployments.config.settings import ApiArgs
-from deployments.storage.artifacts import MARKER, ArtifactStore
+from deployments.storage.artifacts import DATABASE_MARKER_KEY, ArtifactStore
 from deployments.storage.stores import open_storage
 from tests.support.bodies import image_url, picture
 from tests.support.commands import refused
@@ -74,10 +74,10 @@ def test_a_store_that_was_moved_is_recognised(site, tmp_path, has_marker):
     video = site.make_video()
     moved = (site.folder / "artifacts").rename(tmp_path / "moved")
     if not has_marker:
-        (moved / MARKER).unlink()
+        (moved / DATABASE_MARKER_KEY).unlink()
     site.settings["artifacts"] = f"file://{moved}"
     site.start()
-    assert site.serves(video) and (moved / MARKER).exists()
+    assert site.serves(video) and (moved / DATABASE_MARKER_KEY).exists()
 
 
 def test_an_empty_store_in_the_place_of_the_videos_is_refused_until_it_is_adopted(site, tmp_path):
@@ -105,7 +105,7 @@ def test_servers_that_start_at_once_agree_on_one_identity(postgres, tmp_path):
     args = ApiArgs(families=[{"name": "miniature"}], data=str(tmp_path), database=postgres.create_schema("paired_at_once"))
     with ThreadPoolExecutor(4) as threads:
         databases = [storage.database for storage in threads.map(open_storage, [args] * 4)]
-    assert {database.identity for database in databases} == {(tmp_path / "artifacts" / MARKER).read_text().splitlines()[0]}
+    assert {database.identity for database in databases} == {(tmp_path / "artifacts" / DATABASE_MARKER_KEY).read_text().splitlines()[0]}
     for database in databases:
         database.close()
 
@@ -133,7 +133,7 @@ def test_the_users_files_stay_wherever_they_are_in_the_store(site):
     assert site.run("tenants", "erase", "local", "--yes").exit_code == 0
     site.pass_hours()
     assert site.run("storage", "prune", "--yes").exit_code == 0
-    assert {str(file.relative_to(root)) for file in root.rglob("*") if file.is_file()} == {*names, MARKER}
+    assert {str(file.relative_to(root)) for file in root.rglob("*") if file.is_file()} == {*names, DATABASE_MARKER_KEY}
 
 
 def test_the_users_own_backups_beside_the_database_stay(site):

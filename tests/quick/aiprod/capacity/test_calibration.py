@@ -18,7 +18,7 @@ from aiprod.capacity.traffic import Traffic
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
 from deployments.config.view import ServeConfig
-from deployments.jobs.work import graph_of
+from deployments.jobs.work import task_graph_of
 from deployments.service.parsing.body import Body
 from deployments.service.parsing.request_reader import RequestReader
 from tests.support.aiprod.capacity.settings import DRAFT, STAGES, cpu_pools, gpu_pools, setting, times
@@ -159,7 +159,7 @@ def job(**fields: Any) -> dict[str, Any]:
     """A finished video as the API shows it."""
     body = {"model": "miniature", "pipeline": "distilled", "prompt": "a ball", "size": "64x64", "num_frames": 5, "fps": 16.0, "seed": 1}
     asked = RequestReader({"miniature": FAMILY}).read(Body(body | fields, is_json=True))
-    graph = graph_of(asked.plan)
+    graph = task_graph_of(asked.plan)
     lines = [{"step": task.step, "stage": task.stage, "queued_seconds": 0.02, "run_seconds": 0.001 * task.units} for task in graph.tasks]
     return {**body, "status": "completed", "stages": lines, "cost": round(sum(task.units for task in graph.tasks) / 1000, 3)}
 

@@ -13,7 +13,7 @@ from deployments.config.defaults import MAX_BATCH_SIZE, with_defaults
 from deployments.config.resources import lacking_resources
 from deployments.config.serve_config import check_config
 from deployments.config.view import Deployment, ServeConfig
-from deployments.replica.gpu.choice import GPUS
+from deployments.replica.gpu.choice import GPUS_VARIABLE
 from testbed.instruments.stage_costs import recorded
 from tests.support.aiprod.capacity.layouts import costs_by_hand, made_for
 from tests.support.components.architectures.ltx2.sizes import WEIGHTS
@@ -53,7 +53,7 @@ def test_a_made_config_is_valid_and_asks_for_what_there_is(count: int, pools: bo
 def test_each_stage_names_the_gpus_of_its_kind():
     made = make_config(costs_by_hand(text_encoder=(15, 0.1), denoiser=(70, 40)), [H100, L4, H100], pools=True)
     found = deployments_of(made)
-    assert [Deployment.of(found[stage]).variables[GPUS] for stage in ("text_encoder", "denoiser")] == ["1", "0,2"]
+    assert [Deployment.of(found[stage]).variables[GPUS_VARIABLE] for stage in ("text_encoder", "denoiser")] == ["1", "0,2"]
 
 
 @pytest.mark.parametrize(("gigabytes", "batch"), [(141, MAX_BATCH_SIZE), (36, 1)])

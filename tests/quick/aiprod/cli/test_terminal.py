@@ -11,7 +11,7 @@ from aiprod.cli.exits import print_json
 from aiprod.cli.serving import log_rotation
 from aiprod.cli.terminal import Terminal, job_fields, job_lines, job_progress, print_fields, print_jobs, progress_lines, startup_progress
 from aiprod_client import AppliedLora, JobProgress, StageReceipt, VideoJob
-from deployments.server_events import EVENTS_PIPE, MAX_TEXT_LENGTH, JobEnded, QueuePaused, StageState, StartWaiting, send_event
+from deployments.server_events import EVENTS_PIPE_VARIABLE, MAX_TEXT_LENGTH, JobEnded, QueuePaused, StageState, StartWaiting, send_event
 
 JOB = VideoJob("video_" + "0123456789abcdef" * 2, "completed", created_at=0.0, model="miniature", size="128x128", prompt="a ball " * 40)
 
@@ -77,7 +77,7 @@ def test_a_long_text_does_not_reach_the_left_edge_of_a_terminal(monkeypatch, cap
 @pytest.fixture
 def events(tmp_path, monkeypatch):
     os.mkfifo(pipe := tmp_path / "events")
-    monkeypatch.setenv(EVENTS_PIPE, str(pipe))
+    monkeypatch.setenv(EVENTS_PIPE_VARIABLE, str(pipe))
     return pipe
 
 

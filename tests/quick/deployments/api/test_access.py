@@ -8,7 +8,7 @@ from fastapi.testclient import TestClient
 from aiprod_components.errors import ConfigError
 from deployments.api.local_clients import check_exposure
 from deployments.dispatcher.job_planner import plan_job
-from deployments.messages.weights import Weights
+from deployments.messages.weights import WeightFingerprints
 from testbed.servers.api import READER, Api
 from testbed.servers.api import make_api as start_api
 from tests.support.bodies import image_url, picture
@@ -155,7 +155,7 @@ def test_the_result_of_one_tenant_answers_no_other_s_request(make_api: MakeApi) 
         api.client(api.key(tenant)).post("/v1/videos", json=SMALL)
     planned = [
         plan_job(api.claim(), args=api.args, families=READER.families, storage=api.storage).results(
-            Weights("f"), args=api.args, storage=api.storage
+            WeightFingerprints("f"), args=api.args, storage=api.storage
         )
         for _ in range(2)
     ]
@@ -169,7 +169,7 @@ def test_tenants_that_share_prompts_share_nothing_that_was_made_from_an_upload(m
         api.client(api.key(tenant)).post("/v1/videos", json={**SMALL, "input_reference": image_url(picture())})
     one, other = (
         plan_job(api.claim(), args=api.args, families=READER.families, storage=api.storage).results(
-            Weights("f"), args=api.args, storage=api.storage
+            WeightFingerprints("f"), args=api.args, storage=api.storage
         )
         for _ in range(2)
     )

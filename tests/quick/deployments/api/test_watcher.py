@@ -24,7 +24,7 @@ def test_each_follower_learns_of_an_end_and_of_a_deletion(api, is_notified, monk
     ids = [made(api)["id"] for _ in range(4)]
 
     async def next_result(followed):
-        await followed.has_news.wait()
+        await followed.has_due_ids.wait()
         found = await followed.take()
         return [video["id"] for video in found["ended"]], found["missing"]
 
@@ -59,6 +59,6 @@ def test_nobody_waits_for_ever_for_jobs_that_cannot_be_read(api, error, monkeypa
             monkeypatch.setattr(api.storage.jobs, "changed", fail)
             with pytest.raises(DatabaseUnavailableError):
                 await api.service.ended(video_id, caller=LOCAL)
-            assert followed.has_news.is_set()
+            assert followed.has_due_ids.is_set()
 
     asyncio.run(asyncio.wait_for(wait(), 60))

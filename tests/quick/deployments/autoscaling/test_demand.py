@@ -5,7 +5,7 @@ import pytest
 from aiprod.capacity.simulation.graph import plan_of
 from aiprod_components.architectures import make_family
 from deployments.autoscaling.demand import Rates, group, seconds_left
-from deployments.jobs.work import from_text, graph_of, to_text
+from deployments.jobs.work import task_graph_of, tasks_from_text, tasks_to_text
 from deployments.service.parsing.request_reader import RequestReader
 from tests.support.receipts import receipt
 
@@ -14,7 +14,7 @@ DRAFT = {"model": "miniature", "pipeline": "ti2vid_two_stages", "size": "64x64",
 
 @pytest.fixture(scope="module")
 def tasks():
-    return graph_of(plan_of(DRAFT, reader=RequestReader({"miniature": make_family("miniature")}))).tasks
+    return task_graph_of(plan_of(DRAFT, reader=RequestReader({"miniature": make_family("miniature")}))).tasks
 
 
 def learned(tasks, seconds_per_unit):
@@ -79,7 +79,7 @@ def test_jobs_with_the_same_stages_before_them_are_one_group():
 
 def test_the_work_in_a_jobs_row_is_enough_for_an_estimate(tasks):
     plan = plan_of(DRAFT, reader=RequestReader({"miniature": make_family("miniature")}))
-    rates, kept = learned(tasks, 0.01), from_text("miniature", to_text(graph_of(plan)))
+    rates, kept = learned(tasks, 0.01), tasks_from_text("miniature", tasks_to_text(task_graph_of(plan)))
     assert seconds_left(kept, rates) == seconds_left(tasks, rates)
 
 

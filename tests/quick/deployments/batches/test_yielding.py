@@ -18,7 +18,7 @@ from tests.support.deployments.replica.counting import Counter, Counting, Whole,
 def test_another_call_takes_over_after_the_running_step_however_long_it_is_and_shares_no_step():
     def arrive(states):
         if len(stage.steps) == 2:
-            thread.answer(turn_of(stage, Counting("o", 20), head_start=-3600))
+            thread.submit_task(turn_of(stage, Counting("o", 20), head_start=-3600))
 
     stage, thread = Counter(arrive), StageThread("counter")
     thread.sizes.max_size = 8

@@ -16,7 +16,7 @@ from deployments.dispatcher import dispatcher as module
 from deployments.dispatcher import retry_rules
 from deployments.jobs.records import COMPLETED, FAILED, Claim
 from deployments.messages.orders import ForJob, Report
-from deployments.messages.weights import Weights
+from deployments.messages.weights import WeightFingerprints
 from deployments.results.erasure import Eraser
 from deployments.storage.stores import open_storage
 from tests.support.deployments.stages_here import Stages, ask, ended, new_job, working
@@ -76,7 +76,7 @@ def test_another_family_makes_the_first_frame(args, monkeypatch):
     stages = Stages()
     job = asyncio.run(run())
     assert job.status == COMPLETED and stages.runs.index("still") < stages.runs.index("first_frame")
-    assert Weights.from_text(job.fingerprint).own["aiprod.denoiser"] == "weights"
+    assert WeightFingerprints.from_text(job.fingerprint).own["aiprod.denoiser"] == "weights"
 
 
 @pytest.mark.parametrize("lost", [UnavailableError("a stage stopped"), BackPressureError(1, 1)], ids=lambda e: type(e).__name__)
@@ -124,7 +124,7 @@ def test_a_refused_job_is_planned_again_for_the_new_weights_and_keeps_earlier_re
     assert stages.runs == ["prompt", "draft", "draft", "doubled", "refined", "video"]
     assert [fingerprint for _, fingerprint, _ in asked] == ["weights", "weights", "new", "weights", "weights", "weights"]
     (_, _, old), (_, _, new) = [step for step in asked if step[0] == "draft"]
-    assert old != new and Weights.from_text(job.fingerprint or "") == Weights("weights", {"denoiser": "new"})
+    assert old != new and WeightFingerprints.from_text(job.fingerprint or "") == WeightFingerprints("weights", {"denoiser": "new"})
 
 
 def going_away(calls, monkeypatch, *, times=9, told=SLOW_DOWN):

@@ -6,7 +6,7 @@ import pytest
 from sqlalchemy import select, update
 
 from aiprod_components.errors import ConfigError
-from deployments.jobs.keys import SECRET, KeyStore
+from deployments.jobs.keys import KEY_SECRET_PATTERN, KeyStore
 from deployments.jobs.tables import api_keys
 from deployments.jobs.tenants import Tenant, TenantStore
 from tests.support.deployments.jobs.samples import claim, create
@@ -22,7 +22,7 @@ def keys(database):
 def test_a_key_is_found_by_its_secret_alone(keys):
     secret, key = keys.create("ada", "notebook", {"read", "write"}, expires_in=None)
     other, _ = keys.create("eve", "phone", {"read"}, expires_in=3600)
-    assert SECRET.fullmatch(secret) and secret != other
+    assert KEY_SECRET_PATTERN.fullmatch(secret) and secret != other
     assert keys.find(secret) == key
     assert (key.tenant, key.name, key.scopes, key.expires_at, key.revoked_at) == ("ada", "notebook", {"read", "write"}, None, None)
     for wrong in (key.id, "", "ap_", secret[:-1], secret + "A", secret.swapcase(), f"{secret}\n", "ap_" + "é" * 43):

@@ -5,7 +5,7 @@ from sqlalchemy import delete, update
 
 from aiprod_components.errors import NotFoundError
 from deployments.jobs.batches import BatchStore, NewBatch
-from deployments.jobs.files import INPUT, FileStore, NewFile, new_file_id
+from deployments.jobs.files import BATCH_INPUT_PURPOSE, FileStore, NewFile, new_file_id
 from deployments.jobs.pages import CURSOR_DAYS, purge_cursors
 from deployments.jobs.tables import deleted_rows, metadata
 from tests.support.deployments.jobs.samples import create
@@ -19,7 +19,7 @@ class Listed:
         batches = BatchStore(database, files, max_live=9)
 
         def add_file(tenant):
-            return files.create(NewFile(new_file_id(), tenant, "a.jsonl", INPUT, 1, 1), 3600)
+            return files.create(NewFile(new_file_id(), tenant, "a.jsonl", BATCH_INPUT_PURPOSE, 1, 1), 3600)
 
         def add_batch(tenant):
             return batches.create(NewBatch(tenant, add_file(tenant).id, 24, None, 3600, None, "/v1/videos"))

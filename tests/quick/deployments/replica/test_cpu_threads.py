@@ -77,7 +77,7 @@ class Watching:
 def threads_during(*parts, threads="auto"):
     thread = StageThread("watching")
     thread.set_threads(threads)
-    return thread.answer(Task(parts, Watching, progress=CallProgress())).result(20)
+    return thread.submit_task(Task(parts, Watching, progress=CallProgress())).result(20)
 
 
 def test_a_lone_stage_has_all_cores_and_shares_them_as_others_begin(start_other):

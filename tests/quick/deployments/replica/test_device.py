@@ -18,7 +18,7 @@ from aiprod_components.devices import detection
 from aiprod_components.errors import ConfigError
 from aiprod_components.local import best_device
 from deployments.local.cluster import start_ray
-from deployments.replica.gpu.choice import GPUS, KEEP_VISIBLE
+from deployments.replica.gpu.choice import GPUS_VARIABLE, KEEP_VISIBLE_VARIABLE
 from deployments.replica.gpu.device import INDUCTOR_CACHE_VARIABLE, TRITON_CACHE_VARIABLE, granted_device, keep_compiled_code
 from testbed.servers.forked_workers import forking
 from tests.support.graph import ENVIRONMENT
@@ -55,7 +55,7 @@ def _look(gpus: float, environment: dict[str, str], is_simulated: bool, bundle: 
 def _look_in_replicas(gpus, count, is_beside_ranks=False):
     """Return the cards that so many replicas of one deployment see. All would fit on one."""
     group = placement_group([{"GPU": 1}] * 2, strategy="STRICT_PACK") if is_beside_ranks else None
-    variables = {GPUS: gpus, KEEP_VISIBLE: "1"}
+    variables = {GPUS_VARIABLE: gpus, KEEP_VISIBLE_VARIABLE: "1"}
     actor = {"num_cpus": 0, "num_gpus": 0 if is_beside_ranks else 0.1, "runtime_env": {"env_vars": variables}}
     deployment = serve.deployment(Replica).options(num_replicas=count, ray_actor_options=actor)
     serve.start(proxy_location="Disabled")

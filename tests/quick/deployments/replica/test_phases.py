@@ -249,7 +249,7 @@ def test_other_stages_go_first_while_the_host_is_behind(stage, monkeypatch):
     urgent = turn_of(stage, Film("second"), host=thread.host, head_start=3600)
     other = turn_of(Whole(), Counting("a", 1))
     seen = []
-    other.answer.add_done_callback(lambda _: (seen.append(stage.computed["second"]), stage.held.clear()))
+    other.future.add_done_callback(lambda _: (seen.append(stage.computed["second"]), stage.held.clear()))
     answered(thread, urgent, other)
     assert seen == [0]
 

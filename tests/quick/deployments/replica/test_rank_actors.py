@@ -10,7 +10,7 @@ import ray
 from aiprod_components.errors import ConfigError
 from deployments.local.start_progress import PROGRESS_FILE_VARIABLE
 from deployments.replica import rank_actors
-from deployments.replica.rank_actors import ranks_here
+from deployments.replica.rank_actors import replica_ranks
 
 
 def place(monkeypatch, *, bundles, strategy):
@@ -25,24 +25,24 @@ def test_a_replica_outside_of_a_cluster_works_alone_and_starts_none(monkeypatch)
 
     monkeypatch.setattr(ray, "is_initialized", lambda: False)
     monkeypatch.setattr(rank_actors, "get_current_placement_group", start)
-    assert ranks_here() is None
+    assert replica_ranks() is None
 
 
 def test_a_rank_for_each_bundle(monkeypatch):
     place(monkeypatch, bundles=4, strategy="STRICT_PACK")
-    found = ranks_here()
+    found = replica_ranks()
     assert found.count == 4
 
 
 def test_a_replica_with_one_bundle_works_alone(monkeypatch):
     place(monkeypatch, bundles=1, strategy="PACK")
-    assert ranks_here() is None
+    assert replica_ranks() is None
 
 
 def test_ranks_on_several_nodes_are_refused(monkeypatch):
     place(monkeypatch, bundles=2, strategy="PACK")
     with pytest.raises(ConfigError, match=r"placement_group_strategy is PACK, .* make it STRICT_PACK"):
-        ranks_here()
+        replica_ranks()
 
 
 def test_a_further_rank_reports_its_start(tmp_path, monkeypatch):

@@ -69,8 +69,8 @@ def test_a_round_waits_for_the_next_call_of_its_job(card, monkeypatch):
     monkeypatch.setattr(policy, "LINGER_SECONDS", 600.0)
     stage, thread = Whole(), StageThread("stages", card)
     answered(thread, turn_of(stage, Counting("a", 1), stage_id="a.denoiser", job="1"))
-    other = thread.answer(turn_of(stage, Counting("A", 1), stage_id="b.denoiser", job="2"))
-    thread.answer(turn_of(stage, Counting("b", 1), stage_id="a.vae_decoder", job="1")).result(10)
+    other = thread.submit_task(turn_of(stage, Counting("A", 1), stage_id="b.denoiser", job="2"))
+    thread.submit_task(turn_of(stage, Counting("b", 1), stage_id="a.vae_decoder", job="1")).result(10)
     monkeypatch.setattr(policy, "LINGER_SECONDS", 0.0)
     other.result(10)
     assert stage.order == "abA"
@@ -87,9 +87,9 @@ def test_a_long_draft_lets_in_other_stages_of_its_model_but_no_other_model(stage
             monkeypatch.setattr(policy, "MIN_UNFAIR_SECONDS", 0.0)
 
     arrived = threading.Event()
-    draft = thread.answer(turn_of(Counter(step), Counting("a", 6), stage_id="a.denoiser"))
+    draft = thread.submit_task(turn_of(Counter(step), Counting("a", 6), stage_id="a.denoiser"))
     began.wait(10)
-    other = thread.answer(turn_of(short, Counting("b", 1), stage_id=stage_id))
+    other = thread.submit_task(turn_of(short, Counting("b", 1), stage_id=stage_id))
     arrived.set()
     assert draft.result(10) == "a took 6" and other.result(10) is None
     assert len(card.loaded) - 1 == moves

@@ -86,7 +86,7 @@ def test_calls_of_one_kind_take_steps_together_where_that_pays():
     large = turn_of(stage, Counting("l", 20, "large"))
     answered(thread, *turns, large)
     assert "abcd" in stage.steps and len(stage.steps) < 60
-    assert max(turns[0].progress.batches) == 4 and set(large.progress.batches) == {1}
+    assert max(turns[0].progress.batch_sizes) == 4 and set(large.progress.batch_sizes) == {1}
     assert turns[0].seconds < 20 * STEP  # each has its part
 
 
@@ -170,7 +170,7 @@ def test_skipped_steps_do_not_make_other_videos_seem_short_or_small(monkeypatch)
     for turn in waiting:
         turn.begin(None)
     thread.order.choose(waiting)
-    assert waiting[0].expected >= 9 * STEP and waiting[1].expected == pytest.approx(5 / 9 * waiting[0].expected)
+    assert waiting[0].expected_seconds >= 9 * STEP and waiting[1].expected_seconds == pytest.approx(5 / 9 * waiting[0].expected_seconds)
 
 
 def test_a_shared_step_is_charged_to_those_who_compute_in_it():
@@ -188,7 +188,7 @@ def test_a_batch_that_was_halved_grows_again_after_a_while(monkeypatch):
         sizes.note("small", size, STEP)
     sizes.limit("small", 2)
     assert sizes.choose("small", 8) == 2
-    monkeypatch.setattr(batch_sizes, "LIMIT_SECONDS", 0.0)
+    monkeypatch.setattr(batch_sizes, "OOM_LIMIT_SECONDS", 0.0)
     sizes.limit("small", 2)
     assert sizes.choose("small", 8) == 4
 
@@ -240,9 +240,9 @@ def test_a_cancelled_call_ends_between_two_steps_and_one_that_waits_at_once():
 
 def test_a_function_waits_for_the_calls_before_it_and_those_behind_it_for_the_function():
     stage, thread, seen = Counter(), StageThread("counter"), []
-    first = thread.answer(turn_of(stage, Counting("a", 5)))
+    first = thread.submit_task(turn_of(stage, Counting("a", 5)))
     function = thread.submit(lambda: seen.append(len(stage.steps)))
-    second = thread.answer(turn_of(stage, Counting("b", 5)))
+    second = thread.submit_task(turn_of(stage, Counting("b", 5)))
     wait([first, function, second], 20)
     assert seen == [5] and stage.steps == ["a"] * 5 + ["b"] * 5
 
@@ -271,7 +271,7 @@ def test_a_long_call_goes_on_in_another_replica_from_its_kept_state(tmp_path, mo
     other, state, progress = Counter(), SamplerCheckpoint(replace(job, is_repeated=True), ResultCache()), CallProgress()
     state.find()
     assert answered(StageThread("second"), turn_of(other, Counting("a", 20), progress=progress, checkpoint=state)) == ["a took 20"]
-    assert progress.marks[0][0] == 21 - len(other.steps), "its trace begins with the first step that this replica took"
+    assert progress.step_ranges[0][0] == 21 - len(other.steps), "its trace begins with the first step that this replica took"
     assert 8 <= len(other.steps) <= 13  # of the twelve at most four or five are taken again
     state.remove()
     state._cache._writer.submit(int).result()
@@ -316,9 +316,9 @@ def test_an_urgent_call_does_not_overtake_a_function():
     """Such as an exchange of weights."""
     stage, thread, gate = Whole(), StageThread("whole"), threading.Event()
     thread.submit(gate.wait)
-    first = thread.answer(turn_of(stage, Counting("a", 1)))
+    first = thread.submit_task(turn_of(stage, Counting("a", 1)))
     function = thread.submit(lambda: stage.order)
-    urgent = thread.answer(turn_of(stage, Counting("u", 1), head_start=100))
+    urgent = thread.submit_task(turn_of(stage, Counting("u", 1), head_start=100))
     gate.set()
     wait([first, urgent], 20)
     assert (function.result(20), stage.order) == ("a", "au")
@@ -349,7 +349,7 @@ def test_no_priority_of_another_tenant_overtakes_a_running_video(head_start, mon
     def arrive(states):
         if len(stage.steps) == 4:
             theirs = [turn_of(stage, Counting("b", 12), tenant="b", head_start=head_start) for _ in range(6)]
-            answers.extend(map(thread.answer, theirs))
+            answers.extend(map(thread.submit_task, theirs))
 
     answers = []
     stage = Counter(arrive)

@@ -73,7 +73,7 @@ def steps_with_values(*, is_watched=False, checkpoint=None):
     thread.subgroups.min_ranks = 1
     turn = turn_of(stage, Counting("a", 6), progress=CallProgress(is_watched=is_watched), checkpoint=checkpoint)
     beside = turn_of(stage, Counting("b", 10**6))
-    turn.answer.add_done_callback(lambda _: beside.progress.stop())
+    turn.future.add_done_callback(lambda _: beside.progress.stop())
     assert answered(thread, turn, beside)[0] == "a took 6"
     return [state.done for state in stage.sent if state.name == "a"]
 

@@ -83,16 +83,16 @@ def test_a_hung_thread_answers_all_calls_and_only_the_computing_one_loses_an_att
 
     stage = Counter(block)
     thread = StageThread("denoiser")
-    hung = thread.answer(turn_of(stage, Counting("a", 5)))
+    hung = thread.submit_task(turn_of(stage, Counting("a", 5)))
     entered.wait(20)
-    others = [thread.answer(turn_of(stage, Counting("b", 5))), thread.submit(int)]
+    others = [thread.submit_task(turn_of(stage, Counting("b", 5))), thread.submit(int)]
     clock.monotonic = lambda: time.monotonic() + 100
     thread.check_for_hang()
     assert thread.health.state is State.SERVING
     clock.monotonic = lambda: time.monotonic() + 800
     thread.check_for_hang()
     assert "hung_seconds (600)" in thread.health.find_error()
-    others.append(thread.answer(turn_of(stage, Counting("c", 5))))
+    others.append(thread.submit_task(turn_of(stage, Counting("c", 5))))
     assert failure_of(hung.exception(0)) is Failure.LOSS
     assert {failure_of(each.exception(0)) for each in others} == {Failure.OUTAGE}
     released.set()

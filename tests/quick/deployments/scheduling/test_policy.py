@@ -25,7 +25,7 @@ class Call:
     job: object = field(default_factory=object)
 
     @property
-    def expected(self):
+    def expected_seconds(self):
         return self.steps * self.seconds
 
 

@@ -3,13 +3,13 @@
 import pytest
 
 from deployments.scheduling.job_priority import JobClass
-from deployments.scheduling.queue import Account, Candidate, ClassQueue, choose_turns
+from deployments.scheduling.queue import Candidate, ClassQueue, TenantState, choose_turns
 
 
 def backlog(tenant, families="xxxxxxxx", *, weight=1, tag=0, may_start=99, cost=1, since=0):
     """Give a tenant a waiting job for each letter, which names its family."""
     jobs = [Candidate(0, at, at, family, cost) for at, family in enumerate(families, since)]
-    return {Account(tenant, weight, tag, may_start): jobs}
+    return {TenantState(tenant, weight, tag, may_start): jobs}
 
 
 def turns_of(interactive, batch=(), *, free=4, max_jobs=16, virtual_time=0):

@@ -35,7 +35,7 @@ class Video:
         return self
 
     @property
-    def expected(self):
+    def expected_seconds(self):
         return self.steps * self.step / 8
 
 

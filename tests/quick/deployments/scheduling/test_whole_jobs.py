@@ -13,7 +13,7 @@ VIDEO = (2.0, 5.0, 2.0)  # seconds of a draft, its refinement and its decoding
 class Call:
     job: str
     since: float
-    expected: float
+    expected_seconds: float
     later: tuple = ()
     stage_id: str = "x.denoiser"
     priority: JobPriority = field(default_factory=JobPriority)
@@ -29,10 +29,10 @@ def ends_of(**plans):
     now = 0
     ends = {}
     while calls:
-        jobs = {call.job: WholeJob(-1, call.expected + sum(call.later)) for call in calls}
+        jobs = {call.job: WholeJob(-1, call.expected_seconds + sum(call.later)) for call in calls}
         call = order_of(calls, jobs, now=now)[0]
         calls.remove(call)
-        now += call.expected
+        now += call.expected_seconds
         ends[call.job] = now
         if call.later:
             calls.append(Call(call.job, now, call.later[0], call.later[1:]))

@@ -36,12 +36,12 @@ def take_turns(model: str, folder: str) -> tuple[list[bool], int]:
 
     def watched(states: Sequence[Any]) -> Any:
         nonlocal crowded
-        crowded += sum(_is_on_device(turn.state) for turn in turns if not turn.answer.done()) - len(states)
+        crowded += sum(_is_on_device(turn.state) for turn in turns if not turn.future.done()) - len(states)
         return step(states)
 
     stage.step, thread, gate = watched, StageThread("denoiser"), threading.Event()
     thread.submit(gate.wait)  # until both are there
-    answers = [thread.answer(turn) for turn in turns]
+    answers = [thread.submit_task(turn) for turn in turns]
     gate.set()
     wait(answers)
     return [torch.equal(answer.result().video, made.video) for answer, made in zip(answers, alone, strict=True)], crowded

@@ -76,7 +76,7 @@ def answered(thread, *turns):
     """Answer calls that arrive while the thread is busy."""
     gate = threading.Event()
     thread.submit(gate.wait)
-    answers = [thread.answer(turn) for turn in turns]
+    answers = [thread.submit_task(turn) for turn in turns]
     gate.set()
     wait(answers, 20)
     return [answer.exception() or answer.result() for answer in answers]

@@ -54,7 +54,7 @@ def work(folder_of: FolderOf) -> Work:
 
 
 def take_turn(work, progress):
-    return StageThread("denoiser").answer(Task(work.call, lambda: work.stage, progress=progress)).result()
+    return StageThread("denoiser").submit_task(Task(work.call, lambda: work.stage, progress=progress)).result()
 
 
 def stopped_after(steps: int) -> CallProgress:
@@ -70,7 +70,7 @@ def test_every_step_is_reported_and_shown(work: Work, monkeypatch: pytest.Monkey
     shown: list[torch.Tensor] = []
     progress = CallProgress(lambda done, total: reports.append((done, total)), show_preview=shown.append)
     take_turn(work, progress)
-    assert reports == [(1, 4), (2, 4), (3, 4), (4, 4)] and progress.batches == [1, 1, 1, 1]
+    assert reports == [(1, 4), (2, 4), (3, 4), (4, 4)] and progress.batch_sizes == [1, 1, 1, 1]
     assert [(frames.shape, frames.dtype) for frames in shown] == [((2, 8, 8, 3), torch.uint8)] * 4
 
 

@@ -47,8 +47,8 @@ def test_a_video_gives_a_rank_to_another_and_both_end_as_in_one_process(folder_o
     calls = draft_of(served, steps=8, guidance_scale=4), draft_of(served, steps=2, prompt="a boat")
     with on_ranks(served.family) as shared:
         thread, second = dividing_thread(shared), WatchedTurn(calls[1], shared)
-        first = WatchedTurn(calls[0], shared, after={2: lambda: thread.answer(second)})
-        made = [thread.answer(first).result(60), second.answer.result(60)]
+        first = WatchedTurn(calls[0], shared, after={2: lambda: thread.submit_task(second)})
+        made = [thread.submit_task(first).result(60), second.future.result(60)]
         wait_until_idle(thread)
     assert first.sizes[:3] == [2, 2, 1] and second.steps_on[0] == range(1, 2)
     for latents, call in zip(made, calls, strict=True):
@@ -73,7 +73,7 @@ def test_a_rank_that_runs_out_of_memory_between_two_exchanges_fails_that_request
     calls = draft_of(served, steps=3), draft_of(served, size="96x96")
     with on_ranks(served.family) as shared:
         shared._transformers.modules["transformer"].blocks[0].ffn.register_forward_pre_hook(fill)
-        small, large = [thread.answer(Task(call, lambda: shared, progress=CallProgress(count_step=lambda: None))) for call in calls]
+        small, large = [thread.submit_task(Task(call, lambda: shared, progress=CallProgress(count_step=lambda: None))) for call in calls]
         assert isinstance(large.exception(), torch.OutOfMemoryError)
         assert distance(latents_in(small.result()), drawn(served.stages["denoiser"], calls[0])) < ROUNDING
         assert torch.equal(drawn(shared, calls[0]), latents_in(small.result())) and shared.failure is None

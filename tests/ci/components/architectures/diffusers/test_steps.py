@@ -85,9 +85,9 @@ def test_an_urgent_request_does_not_wait_for_the_end_of_a_long_one(folder_of):
         order.append("long")
         if len(order) == 3:
             progress = CallProgress(count_step=lambda: order.append("short"))
-            thread.answer(Task(short, lambda: denoiser, progress=progress, priority=JobPriority(head_start=3600)))
+            thread.submit_task(Task(short, lambda: denoiser, progress=progress, priority=JobPriority(head_start=3600)))
 
-    thread.answer(Task(draft_of(served, steps=12), lambda: denoiser, progress=CallProgress(count_step=count_long))).result()
+    thread.submit_task(Task(draft_of(served, steps=12), lambda: denoiser, progress=CallProgress(count_step=count_long))).result()
     assert order[:6] == ["long", "long", "long", "short", "short", "long"]
 
 

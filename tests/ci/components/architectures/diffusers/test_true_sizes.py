@@ -32,7 +32,7 @@ from aiprod_components.families.weight_sizes import arriving_bytes
 from aiprod_components.hub.catalogue import CATALOGUE
 from aiprod_components.models.configs import shapes_in
 from aiprod_components.pipelines import parse_request
-from deployments.jobs.work import graph_of
+from deployments.jobs.work import task_graph_of
 from testbed.instruments import fitting_configs, process_memory, true_size
 from testbed.instruments.published_times import PUBLISHED
 from testbed.instruments.stage_costs import recorded
@@ -83,7 +83,7 @@ def test_every_short_name_has_a_true_size():
 def test_a_true_model_is_accepted_planned_priced_and_rehearsed(name: str, true_folder: FolderOf):
     family = make_family("it", weights=str(true_folder(name)))
     plan, needs = default_request(family).plan(family), needs_of(true_folder(name))
-    assert all(task.units > 0 and needs[task.stage].seconds(find_gpu("H100")) > 0 for task in graph_of(plan).tasks)
+    assert all(task.units > 0 and needs[task.stage].seconds(find_gpu("H100")) > 0 for task in task_graph_of(plan).tasks)
     for stage, each in needs.items():
         on_disk = sum(file.stat().st_size for part in family.networks_of(stage) for file in true_folder(name).glob(f"{part}/*.safetensors"))
         minimum = 0.4 if stage.startswith("vae") else 0.99  # of Wan's VAE, each stage keeps only its half

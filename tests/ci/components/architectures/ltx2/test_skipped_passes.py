@@ -63,9 +63,9 @@ def test_ranks_skip_as_one_process_does_also_when_a_video_changes_them(ltx2):
         assert latents_apart(resumed(shared, calls[0]), alone[0]) < TOLERANCE
         thread = dividing_thread(shared)
         first, second = (WatchedTurn(call, shared) for call in calls)
-        first.after[1] = lambda: thread.answer(second)
-        thread.answer(first)
-        made = [turn.answer.result(120) for turn in (first, second)]
+        first.after[1] = lambda: thread.submit_task(second)
+        thread.submit_task(first)
+        made = [turn.future.result(120) for turn in (first, second)]
         wait_until_idle(thread)
     assert max(map(latents_apart, made, alone, strict=True)) < TOLERANCE
 

@@ -13,7 +13,7 @@ from aiprod_components.tensors import AudioLatents, Latents, PromptEmbeds, Wavef
 from aiprod_components.values import InputImage
 from deployments.config.settings import FamilyArgs
 from deployments.messages.envelope import Envelope
-from deployments.messages.step_file import KINDS, from_bytes, to_bytes
+from deployments.messages.step_file import STORABLE_CLASSES, from_bytes, to_bytes
 from testbed.references.ltx2_two_stages import TwoStages
 from tests.support.components.architectures.ltx2.fixtures import FolderOf
 from tests.support.components.architectures.ltx2.media import picture
@@ -57,7 +57,7 @@ def test_stages_in_processes_of_their_own_make_what_one_pipeline_makes_and_load_
             made, parcel = processes.run(step.call, {name: results[name] for name in step.inputs})
             assert parcel.buffers or made.kind.__name__ == "Video", "tensors travel beside the pickle, not in it"
             # As a job's next attempt finds it; a video is published instead.
-            results[step.name] = from_bytes(to_bytes(made)) if made.kind.__name__ in KINDS else made
+            results[step.name] = from_bytes(to_bytes(made)) if made.kind.__name__ in STORABLE_CLASSES else made
         assert processes.loaded() == NETWORKS
     conditions = [LTX2VideoCondition(Image.open(io.BytesIO(file)), index=index) for file, index in zip(IMAGES, (0, 2), strict=True)]
     expected = TwoStages(family).run(plan, REQUEST, conditions=conditions)

@@ -132,7 +132,7 @@ def test_a_stage_may_ask_about_its_job_while_the_replica_ends(end: str, monkeypa
         if end == "has closed":
             replica.close()
         if end == "has stopped":
-            monkeypatch.setattr(reporter, "ANSWER_SECONDS", 0.01)
+            monkeypatch.setattr(reporter, "REPORT_TIMEOUT_SECONDS", 0.01)
         answer = pool.submit(is_over)
         if end == "closes meanwhile":
             replica.run(is_asked.wait())

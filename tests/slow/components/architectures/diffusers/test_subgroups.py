@@ -56,15 +56,15 @@ def recording(count, started):
 
 def arriving(thread, first, *others, after=1):
     """Send the others after some steps of the first, and wait for all."""
-    first.after[after] = lambda: [thread.answer(turn) for turn in others]
-    thread.answer(first)
-    assert not wait([turn.answer for turn in (first, *others)], SOON).not_done
+    first.after[after] = lambda: [thread.submit_task(turn) for turn in others]
+    thread.submit_task(first)
+    assert not wait([turn.future for turn in (first, *others)], SOON).not_done
     wait_until_idle(thread)
 
 
 def check(served, *turns):
     for turn in turns:
-        assert distance(latents_in(turn.answer.result()), drawn(served.stages["denoiser"], turn.call)) < ROUNDING
+        assert distance(latents_in(turn.future.result()), drawn(served.stages["denoiser"], turn.call)) < ROUNDING
 
 
 def with_skips(call, *steps):
@@ -115,11 +115,11 @@ class TestOnFourRanks:
             WatchedTurn(draft_of(served, steps=8, seed=seed), shared, priority=JobPriority(job_class=JobClass.BATCH)) for seed in (1, 2)
         ]
         video = WatchedTurn(draft_of(served), shared)
-        rows[1].after[2] = lambda: thread.answer(video)
+        rows[1].after[2] = lambda: thread.submit_task(video)
         for turn in (*rows, video):
-            turn.answer.add_done_callback(ends.append)
+            turn.future.add_done_callback(ends.append)
         arriving(thread, *rows)
-        assert ends[0] is video.answer and video.sizes == [4] * 4
+        assert ends[0] is video.future and video.sizes == [4] * 4
         check(served, *rows, video)
 
     def test_a_cancelled_or_refused_video_leaves_its_ranks_to_the_other(self, served, shared):
@@ -128,8 +128,8 @@ class TestOnFourRanks:
         kept, cancelled, refused = (WatchedTurn(call, shared) for call in (draft_of(served, steps=20), draft_of(served, steps=20), lost))
         cancelled.after[2] = cancelled.progress.stop
         arriving(dividing_thread(shared), kept, cancelled, refused)
-        assert isinstance(cancelled.answer.exception(), CancelledError) and len(cancelled.sizes) == 2
-        assert isinstance(refused.answer.exception(), InvalidRequestError)
+        assert isinstance(cancelled.future.exception(), CancelledError) and len(cancelled.sizes) == 2
+        assert isinstance(refused.future.exception(), InvalidRequestError)
         assert kept.sizes[-1] == 4 and shared.failure is None
         check(served, kept)
 
@@ -140,7 +140,7 @@ class TestOnFourRanks:
             (state,) = alone.step([state])
         resumed = WatchedTurn(call, shared, checkpoint=SimpleNamespace(found=alone.save_checkpoint(state), is_due=lambda seconds: False))
         thread, others = dividing_thread(shared), [WatchedTurn(draft_of(served, steps=12, seed=seed), shared) for seed in (1, 2)]
-        others[1].after[2] = lambda: thread.answer(resumed)
+        others[1].after[2] = lambda: thread.submit_task(resumed)
         arriving(thread, *others)
         check(served, resumed, *others)
         assert len(resumed.sizes) == 6
@@ -162,7 +162,7 @@ class TestOnFourRanks:
         assert refusals[0] == 27 and shared.failure is None
         check(served, *small)
         if 14 in too_many:
-            assert isinstance(large.answer.exception(), torch.OutOfMemoryError)
+            assert isinstance(large.future.exception(), torch.OutOfMemoryError)
         else:
             check(served, large)
 
@@ -188,10 +188,10 @@ def test_a_long_step_of_a_rank_alone_is_no_hang(served):
         thread = dividing_thread(shared)
         thread.watchdog.config = StageConfig(hung_seconds=3)
         first, second = (WatchedTurn(draft_of(served, steps=6, seed=seed), shared) for seed in (1, 2))
-        first.after[1] = lambda: thread.answer(second)
-        thread.answer(first)
+        first.after[1] = lambda: thread.submit_task(second)
+        thread.submit_task(first)
         until = time.monotonic() + SOON
-        while wait([first.answer, second.answer], 0.1).not_done and time.monotonic() < until:
+        while wait([first.future, second.future], 0.1).not_done and time.monotonic() < until:
             thread.check_for_hang()
         wait_until_idle(thread)
         assert range(1, 2) in first.steps_on + second.steps_on
@@ -204,18 +204,18 @@ def test_a_rank_that_hangs_alone_breaks_the_replica(served):
         thread = dividing_thread(shared)
         thread.watchdog.config = StageConfig(hung_seconds=2)
         first, second = (WatchedTurn(draft_of(served, steps=40, seed=seed), shared) for seed in (1, 2))
-        first.after[1] = lambda: thread.answer(second)
+        first.after[1] = lambda: thread.submit_task(second)
         second.after[1] = lambda: started[0].signal(signal.SIGSTOP)
-        thread.answer(first)
+        thread.submit_task(first)
         until = time.monotonic() + SOON
-        while not second.answer.done() and time.monotonic() < until:
+        while not second.future.done() and time.monotonic() < until:
             time.sleep(0.1)
             thread.check_for_hang()
         started[0].end()
         thread.subgroups.wait()  # so that this process can leave the group
         assert thread.health.state is State.BROKEN
         with pytest.raises(UnavailableError, match=r"on rank 1, .*hung_seconds"):
-            second.answer.result(0)
+            second.future.result(0)
 
 
 def test_jobs_survive_a_lost_rank(served, tmp_path, monkeypatch):
@@ -236,7 +236,7 @@ def test_jobs_survive_a_lost_rank(served, tmp_path, monkeypatch):
 
     def new_denoiser():
         with monkeypatch.context() as patch:
-            patch.setattr(replica, "ranks_here", lambda: recording(2, started))
+            patch.setattr(replica, "replica_ranks", lambda: recording(2, started))
             made = replica.StageReplica(replicas.args, "denoiser", cluster)
         made.set_values(StageConfig(min_ranks=1))
         return cluster.deployment("it", "denoiser").start(made)

@@ -19,9 +19,9 @@ def test_videos_and_an_audio_change_their_ranks(folder_of):
     with closing(make_stage("denoiser", family, device=CPU, ranks=Ranks(2, RankProcess, 60.0))) as shared:
         thread = dividing_thread(shared)
         first, *others = turns = [WatchedTurn(call, shared) for call in calls]
-        first.after[1] = lambda: [thread.answer(turn) for turn in others]
-        thread.answer(first)
-        made = [turn.answer.result(120) for turn in turns]
+        first.after[1] = lambda: [thread.submit_task(turn) for turn in others]
+        thread.submit_task(first)
+        made = [turn.future.result(120) for turn in turns]
         wait_until_idle(thread)
     assert {ranks for turn in turns for ranks in turn.steps_on} == {range(2), range(1), range(1, 2)}
     assert max(map(latents_apart, made, expected, strict=True)) < TOLERANCE

@@ -66,12 +66,12 @@ def test_loras_drafts_and_skipped_passes_move_with_their_videos(with_lora):
     with on_ranks(model.family) as shared:
         thread = dividing_thread(shared)
         first, *others = turns = [WatchedTurn(call, shared) for call in calls]
-        first.after[1] = lambda: [thread.answer(turn) for turn in others]
-        thread.answer(first)
-        assert not wait([turn.answer for turn in turns], SOON).not_done
+        first.after[1] = lambda: [thread.submit_task(turn) for turn in others]
+        thread.submit_task(first)
+        assert not wait([turn.future for turn in turns], SOON).not_done
         wait_until_idle(thread)
     for turn in turns:
-        assert_as_alone(model, turn.call, turn.answer.result())
+        assert_as_alone(model, turn.call, turn.future.result())
     assert set(first.sizes) == {1, 2}
 
 

@@ -39,7 +39,7 @@ def test_its_step_is_neither_kept_nor_answered(lost_in, folder_of):
 
         shared.step = losing
         store = SimpleNamespace(found=None, is_due=lambda _: True, write=lambda state, seconds: kept.append(state))
-        answer = dividing_thread(shared).answer(WatchedTurn(draft_of(served, steps=4), shared, checkpoint=store))
+        answer = dividing_thread(shared).submit_task(WatchedTurn(draft_of(served, steps=4), shared, checkpoint=store))
         assert isinstance(answer.exception(60), UnavailableError)
         assert len(kept) == lost_in - 1
 
