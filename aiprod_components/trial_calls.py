@@ -31,7 +31,7 @@ META = torch.device("meta")
 # The tensor methods that read a tensor's values. They would fail on the meta device, where tensors have no values.
 VALUE_READERS = ("cpu", "item", "tolist", "__bool__", "__int__", "__float__", "__index__", "equal", "allclose")
 # Small dummy calls are planned with this pipeline if possible. It has no upsampler or refiner, so those use the default pipeline.
-ONE_STAGE_PIPELINE = "ti2vid_one_stage"
+SMALL_CALL_PIPELINE = "ti2vid_one_stage"
 UPLOAD_SIDE = 64  # width and height of a dummy image, in pixels
 SAMPLE_RATE = 16_000  # of dummy audio
 # The request fields that a plan needs in order to include each optional stage.
@@ -64,8 +64,8 @@ def trial_call(family: Family, name: str, *, is_small: bool = True) -> Call[Any]
 
 def _plan(family: Family, name: str, *, is_small: bool) -> Plan:
     """Plan a dummy request that includes the stage `name`."""
-    is_one_stage = is_small and name not in REFINING_STAGES and ONE_STAGE_PIPELINE in pipelines_of(family)
-    pipeline = ONE_STAGE_PIPELINE if is_one_stage else default_pipeline(family)
+    is_one_stage = is_small and name not in REFINING_STAGES and SMALL_CALL_PIPELINE in pipelines_of(family)
+    pipeline = SMALL_CALL_PIPELINE if is_one_stage else default_pipeline(family)
     known = fields_of(pipeline, family)
     images = {"image": {"picture": _image()}, "last_frame": _image(), "reference_images": (_image(),)}
     needed = {*family.required_fields, *(["image"] if name == "vae_encoder" else [])}

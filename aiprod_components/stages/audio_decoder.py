@@ -50,16 +50,16 @@ class BaseAudioDecoder:
 
 
 def _audio_of(call: DecodeAudio | DecodeAudioFile) -> Float[Tensor, "1 A L F"]:
-    """Return the latents to decode. For a long video, concatenate the audio latents of its clips.
+    """Return the latents to decode. For a long video, concatenate the audio latents of its chunks (`call.clips`).
 
-    A clip may begin by repeating the end of the previous clip, and those repeated latents are dropped.
-    If the clips were decoded separately, each would begin and end as if in silence, which is heard as clicks.
+    A chunk may begin by repeating the end of the previous chunk, and those repeated latents are dropped.
+    If the chunks were decoded separately, each would begin and end as if in silence, which is heard as clicks.
     """
     if isinstance(call, DecodeAudioFile):
         return cast(AudioLatents, call.audio).audio
-    clips = [cast(Tensor, cast(Latents, clip).audio) for clip in call.clips]
-    # `call.heard` has a number for each clip: how many of its first latents are repeated.
-    return torch.cat([clip[:, :, repeated:] for clip, repeated in zip(clips, call.heard, strict=True)], dim=2)
+    chunks = [cast(Tensor, cast(Latents, chunk).audio) for chunk in call.clips]
+    # `call.heard` has a number for each chunk: how many of its first latents are repeated.
+    return torch.cat([chunk[:, :, repeated:] for chunk, repeated in zip(chunks, call.heard, strict=True)], dim=2)
 
 
 def _make_audio_file(audio: Waveform, call: DecodeAudioFile) -> Video:

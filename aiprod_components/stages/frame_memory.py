@@ -44,9 +44,9 @@ def _take(nbytes: int) -> NDArray[np.uint8]:
     return np.empty(nbytes, dtype=np.uint8)
 
 
-def _give_back(block: NDArray[np.uint8]) -> None:
-    """Put the buffer `block` into the pool. Drop the oldest buffers if the pool then exceeds MAX_SPARE_BYTES."""
-    _spare[id(block)] = block
+def _give_back(buffer: NDArray[np.uint8]) -> None:
+    """Put a buffer into the pool. Drop the oldest buffers if the pool then exceeds MAX_SPARE_BYTES."""
+    _spare[id(buffer)] = buffer
     total_bytes = 0
     for key, spare in reversed(_spare.copy().items()):
         total_bytes += spare.nbytes

@@ -23,56 +23,58 @@ Velocities = Mapping[Pass, Tensor]  # the network's prediction for each guidance
 class RowPrediction(NamedTuple):
     """The network's output for one batch row."""
 
-    pictures: Tensor | None  # the velocity of the video
-    sound: Tensor | None  # the velocity of the audio
+    video_velocity: Tensor | None
+    audio_velocity: Tensor | None
     residuals: BlockResiduals | None = None  # the blocks' residuals, if step skipping caches them
 
 
 class StreamStep:
     """One sampler step of one stream: the video or the audio.
 
-    - `stream` is the state before the step. Each architecture has its own dataclass for it, with the fields `x` (the
+    - `before` is the stream's state before the step. Each architecture has its own dataclass for it, with the fields `x` (the
       latents), `memory` (what the sampler keeps between steps) and `momentum` (of adaptive projected guidance).
     - `guidance` has the request's guidance settings.
-    - `guide` is the architecture's function that combines the velocities of all guidance passes into one velocity.
-    - `query` is the sampler's latest query, and `answers` lists the velocities that were sent to the sampler.
-    - `point` is the sampler's result, or None until the step has ended.
+    - `apply_guidance` is the architecture's function that combines the velocities of all guidance passes into one velocity.
+    - `query` is the sampler's latest query, and `guided_velocities` lists the velocities that were sent to the sampler.
+    - `end_point` is the sampler's result (the new latents and memory), or None until the step has ended.
     """
 
-    def __init__(self, stream: Any, sampler: Step, guidance: Guidance, guide: Callable[["StreamStep", Velocities], Tensor]) -> None:
-        self.stream = stream
+    def __init__(
+        self, before: Any, sampler: Step, guidance: Guidance, apply_guidance: Callable[["StreamStep", Velocities], Tensor]
+    ) -> None:
+        self.before = before
         self._sampler = sampler
         self._guidance = guidance
-        self._guide = guide
-        self._momentum: Tensor | None = stream.momentum
+        self._apply_guidance = apply_guidance
+        self._momentum: Tensor | None = before.momentum
         self.query: Query = next(sampler)
-        self.answers: list[Tensor] = []
-        self.point: Point | None = None
+        self.guided_velocities: list[Tensor] = []
+        self.end_point: Point | None = None
 
-    def estimate(self, velocities: Velocities, *, free: Tensor | None = None) -> Tensor:
+    def guided_denoised(self, velocities: Velocities, *, generated_mask: Tensor | None = None) -> Tensor:
         """Return the guided estimate of the clean latents.
 
-        `free` marks the positions that are being generated (None: all). A given first frame, for example, is not free.
+        `generated_mask` marks the positions that are being generated (None: all). It excludes a given first frame, for example.
         """
         x, sigma = self.query
         denoised: Velocities = {kind: x - sigma * velocity for kind, velocity in velocities.items()}
         # Always use the previous step's momentum: it accumulates over steps, not over the queries within a step.
-        guided = combine(self._guidance, denoised, momentum=self.stream.momentum, free=free, sigma=sigma)
+        guided = combine(self._guidance, denoised, momentum=self.before.momentum, free=generated_mask, sigma=sigma)
         self._momentum = guided.momentum
         return guided.denoised
 
     def answer(self, velocities: Velocities) -> None:
         """Send the sampler the guided velocity for its query, and store its next query or its result."""
-        self.answers.append(self._guide(self, velocities))
+        self.guided_velocities.append(self._apply_guidance(self, velocities))
         try:
-            self.query = self._sampler.send(self.answers[-1])
+            self.query = self._sampler.send(self.guided_velocities[-1])
         except StopIteration as end:
-            self.point = end.value
+            self.end_point = end.value
 
     def result(self, **more: Tensor) -> Any:
         """Return the stream's state after the step, with the fields in `more` replaced too."""
-        assert self.point is not None, "the step has not ended"
-        return replace(self.stream, x=self.point.x, memory=self.point.memory, momentum=self._momentum, **more)
+        assert self.end_point is not None, "the step has not ended"
+        return replace(self.before, x=self.end_point.x, memory=self.end_point.memory, momentum=self._momentum, **more)
 
 
 class GuidedStep(ABC):
@@ -107,7 +109,7 @@ class GuidedStep(ABC):
 
     @property
     def is_waiting(self) -> bool:
-        return any(stream and stream.point is None for stream in self._streams)
+        return any(stream and stream.end_point is None for stream in self._streams)
 
     def reusable_residuals(self, kind: Pass) -> BlockResiduals | None:
         """Return the last full pass of a kind, if it may replace this one."""
@@ -117,13 +119,13 @@ class GuidedStep(ABC):
         return self._skips.stores_residual(self._step, kind)
 
     def answer(self, predicted: Mapping[Pass, RowPrediction]) -> None:
-        """Take a prediction for each pass, and continue to the next question or the end of the step."""
+        """Take a prediction for each pass, and continue to the next query or the end of the step."""
         self.block_cache |= {kind: each.residuals for kind, each in predicted.items() if each.residuals}
         if not self._is_cached:
             self.block_cache = {kind: self.block_cache[kind] for kind in predicted if self.stores_residual(kind)}
-        images, audio, _ = zip(*predicted.values(), strict=True)
-        for stream, velocities in zip(self._streams, (images, audio), strict=True):
-            if stream and stream.point is None:
+        video, audio, _ = zip(*predicted.values(), strict=True)
+        for stream, velocities in zip(self._streams, (video, audio), strict=True):
+            if stream and stream.end_point is None:
                 stream.answer(dict(zip(predicted, velocities, strict=True)))
 
 

@@ -39,14 +39,14 @@ from aiprod_components.tensors import OpticalFlow
 from aiprod_components.values import Video
 
 # A tile's max side and its overlap. Both count positions of RAFT's feature map; a position is `STRIDE` pixels wide.
-LARGEST_TILE = 64
-OVERLAP = 16
+MAX_TILE_SIDE = 64
+TILE_OVERLAP = 16
 # One batch may compare as many pairs of positions as the largest tile does: its side**2 positions with the next frame's side**2.
-MAX_COMPARISONS_PER_BATCH = LARGEST_TILE**4
+MAX_COMPARISONS_PER_BATCH = MAX_TILE_SIDE**4
 MAX_INPUT_PIXELS = 384**2  # larger frames are downscaled for AIPROD's own network
-OWN_UPDATES = 6  # RAFT iterations of AIPROD's own network; more iterations do not improve the refined flow
-HALVINGS = 3  # `refine_flow` starts at a coarse scale: the network's input frames, halved this many times
-PAIRS_AT_ONCE = 16  # max pairs of frames in one batch
+SMALL_RAFT_ITERATIONS = 6  # for AIPROD's own small network; more iterations do not improve the refined flow
+REFINEMENT_COARSE_LEVELS = 3  # `refine_flow` starts at a coarse scale: the network's input frames, halved this many times
+MAX_FRAME_PAIRS_PER_BATCH = 16
 # The slices of a clip that are the source and the target frames: for forward flow, then for backward flow.
 FRAME_PAIR_SLICES = ((slice(None, -1), slice(1, None)), (slice(1, None), slice(None, -1)))
 FRAMES_RENDERED_AT_ONCE = 16
@@ -108,10 +108,10 @@ class FlowEstimator:
     def _estimate(self, clip: PreparedClip, progress: Progress) -> UnfinishedResult[OpticalFlow]:
         """Estimate tiles on the device, and leave their blending to the host."""
         _, count, height, width, _ = clip.frames.shape
-        side = LARGEST_TILE if self._is_published else max(height, width, LARGEST_TILE)  # which is the whole frame
+        side = MAX_TILE_SIDE if self._is_published else max(height, width, MAX_TILE_SIDE)  # which is the whole frame
         tiles = _cut_frame(height, width, side=side)
         positions = tiles[0].weights.numel() // STRIDE**2
-        at_once = min(max(MAX_COMPARISONS_PER_BATCH // positions**2, 1), PAIRS_AT_ONCE)
+        at_once = min(max(MAX_COMPARISONS_PER_BATCH // positions**2, 1), MAX_FRAME_PAIRS_PER_BATCH)
         moments = [slice(first, first + at_once) for first in range(0, count - 1, at_once)]
 
         def estimate_tiles() -> Iterator[Tensor]:
@@ -133,7 +133,7 @@ class FlowEstimator:
         if self._is_published:
             return torch.stack(self._match(frames, ways, updates=UPDATES))
         sizes = _halved(frames)
-        found = zip(self._match(sizes[0], ways, updates=OWN_UPDATES), ways, strict=True)
+        found = zip(self._match(sizes[0], ways, updates=SMALL_RAFT_ITERATIONS), ways, strict=True)
         return torch.stack([_refined(flow, [(sized[here], sized[there]) for sized in sizes]) for flow, (here, there) in found])
 
     def _match(self, frames: Float[Tensor, "T 3 H W"], ways: Sequence[tuple[slice, slice]], *, updates: int) -> list[Tensor]:
@@ -161,7 +161,7 @@ def _cut_frame(height: int, width: int, *, side: int) -> list[_Tile]:
     """Cover a frame with tiles that have at most `side` positions of the network each way."""
 
     def cut(length: int) -> list[tuple[slice, Tensor]]:
-        spans = tiles_along(length // STRIDE, tile=side, overlap=OVERLAP)
+        spans = tiles_along(length // STRIDE, tile=side, overlap=TILE_OVERLAP)
         pixels = [slice(span.start * STRIDE, span.stop * STRIDE) for span in spans]
         return list(zip(pixels, blend_weights(spans, scale=STRIDE), strict=True))
 
@@ -196,7 +196,7 @@ def _halved(frames: Float[Tensor, "T 3 H W"]) -> list[Tensor]:
 
 def _refined(flow: Float[Tensor, "T 2 h w"], sizes: Sequence[tuple[Tensor, Tensor]]) -> Float[Tensor, "T 2 H W"]:
     """Refine a flow between frames at its own size, which is the first, and then at each larger one."""
-    flow = refine_flow(*sizes[0], flow, halvings=HALVINGS)
+    flow = refine_flow(*sizes[0], flow, halvings=REFINEMENT_COARSE_LEVELS)
     for first, second in sizes[1:]:
         flow = refine_flow(first, second, _resized(flow, first))
     return flow

@@ -24,7 +24,7 @@ from aiprod_components.media.output.encoders import Encoder
 from aiprod_components.media.readers.colours import as_rgb
 from aiprod_components.plugins import wrap_plugin_errors
 from aiprod_components.stages.base import Progress, UnfinishedResult, finish_in_this_thread
-from aiprod_components.stages.video_file import CHUNK, Pixels, collect_frames, make_video
+from aiprod_components.stages.video_file import FRAMES_PER_COPY, Pixels, collect_frames, make_video
 from aiprod_components.tensors import Frames, Latents, TensorTree
 from aiprod_components.values import Video, VideoShape
 from aiprod_components.watermarks import make_watermark
@@ -133,7 +133,7 @@ class FramesStage(PluginStage):
         done = 0
 
         def pieces() -> Iterator[Tensor]:
-            for piece in cast(Frames, call.source).pixels[0].split(CHUNK):
+            for piece in cast(Frames, call.source).pixels[0].split(FRAMES_PER_COPY):
                 progress.advance(done, video.num_frames)  # lets a stage be cancelled that reads all frames before it yields one
                 yield piece.to(self._device)
 

@@ -25,7 +25,7 @@ class PreparedSampling:
     """Holds a call together with what was prepared for it on the CPU."""
 
     call: Any
-    drawn: Any = None  # the initial noise, or None if it was not drawn in advance
+    initial_noise: Any = None  # in the architecture's own form; None if it was not drawn in advance
     loras: tuple[Lora, ...] = ()  # these references keep the call's LoRAs in RAM
 
     @classmethod

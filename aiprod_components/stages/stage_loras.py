@@ -35,7 +35,7 @@ class StageLoras:
         """Merge these LoRAs, with their scales, into the network's weights."""
         self._fuser.fuse([(self.get(use), use.scale) for use in uses])
 
-    def beside(self, rows: Sequence[Sequence[LoraUse]]) -> AbstractContextManager[None]:
+    def apply_unfused(self, rows: Sequence[Sequence[LoraUse]]) -> AbstractContextManager[None]:
         """Return a context manager that applies LoRAs in addition to the network's weights, without fusing them.
 
         `rows` lists the LoRAs for each row of the batch. If `rows` has a single entry, that entry applies to the whole batch.

@@ -23,14 +23,14 @@ from aiprod_components.stages.frame_memory import to_host
 from aiprod_components.stages.video_file import Pixels
 from aiprod_components.values import VideoShape
 
-Clip = Float[Tensor, "1 C T h w"]  # the latents of one chunk of a video
+ChunkLatents = Float[Tensor, "1 C T h w"]  # the latents of one chunk of a video
 
 PREVIEW_FRAMES = 9  # a preview's max number of frames
 PREVIEW_SIDE = 384  # a preview's max side in pixels
 # Two constants for the memory estimate in `working_bytes`.
 # The peak memory of one block of the network, in multiples of the block's input, for each of TAEHV's three forms.
-BLOCK_COPIES = {"base": 6, "wide": 6, "super": 10}
-OUTPUT_BYTES = 8  # bytes per pixel and channel while frames are rounded to uint8
+BLOCK_PEAK_FACTORS = {"base": 6, "wide": 6, "super": 10}
+ROUNDING_BYTES_PER_VALUE = 8  # bytes per pixel and channel while frames are rounded to uint8
 
 
 class TinyDecoderRunner:
@@ -46,18 +46,18 @@ class TinyDecoderRunner:
         self._network.to(memory_format=torch.channels_last)  # pyright: ignore[reportCallIssue]  # missing in torch's stubs
 
     @torch.inference_mode()
-    def frames(self, clips: Sequence[Clip], progress: Progress, *, overlap: int) -> Iterator[Pixels]:
-        """Decode a video's chunks (`clips`). For each latent frame, yield the video frames that it decodes to.
+    def frames(self, chunks: Sequence[ChunkLatents], progress: Progress, *, overlap: int) -> Iterator[Pixels]:
+        """Decode a video's chunks. For each latent frame, yield the video frames that it decodes to.
 
         Each chunk after the first begins with `overlap` frames that repeat the previous chunk. They are left out.
         """
         done = 0
-        total = sum(clip.shape[2] for clip in clips)
-        for number, clip in enumerate(clips):
+        total = sum(chunk.shape[2] for chunk in chunks)
+        for number, chunk in enumerate(chunks):
             frames_to_skip = overlap if number else 0
             # The network has two parts. `features` yields one latent frame's activations, with a row for each video frame.
             # `draw` runs the last layers, which turn such rows into pixels.
-            for features in self._network.features(clip):
+            for features in self._network.features(chunk):
                 if frames_to_skip < len(features):
                     # Draw one frame at a time, since the last layers have the largest tensors.
                     yield to_host(_in_bytes([self._network.draw(frame) for frame in features[frames_to_skip:].split(1)]))
@@ -66,12 +66,12 @@ class TinyDecoderRunner:
                 progress.advance(done, total)
 
     @torch.inference_mode()
-    def preview(self, clip: Clip) -> UInt8[Tensor, "t Y X 3"]:
+    def preview(self, chunk: ChunkLatents) -> UInt8[Tensor, "t Y X 3"]:
         """Return small frames, evenly spaced from the first to the last."""
-        count = clip.shape[2]
+        count = chunk.shape[2]
         chosen = torch.linspace(0, count - 1, min(count, PREVIEW_FRAMES)).round().long().tolist()
-        factor = math.ceil(max(clip.shape[3:]) * self._network.config.grid.space / PREVIEW_SIDE)
-        shown = (features[-1:] for number, features in enumerate(self._network.features(clip)) if number in chosen)
+        factor = math.ceil(max(chunk.shape[3:]) * self._network.config.grid.space / PREVIEW_SIDE)
+        shown = (features[-1:] for number, features in enumerate(self._network.features(chunk)) if number in chosen)
         return _in_bytes([F.avg_pool2d(self._network.draw(frame), factor, ceil_mode=True) for frame in shown]).cpu()[0]
 
     def working_bytes(self, video: VideoShape) -> float:
@@ -84,9 +84,9 @@ class TinyDecoderRunner:
         if config.form != "super":  # which has enlarged only one of these frames at a time
             grown = config.grid.time * config.widths[-2] * 4 ** (LEVELS - 1)
         drawn = sum(config.widths[-2:]) * 4**LEVELS
-        numbers = BLOCKS * sum(sizes) + 2 * grown + max(BLOCK_COPIES[config.form] * max(sizes), drawn, grown)
+        numbers = BLOCKS * sum(sizes) + 2 * grown + max(BLOCK_PEAK_FACTORS[config.form] * max(sizes), drawn, grown)
         channels, latent_frames, height, width = config.grid.shape_of(video)
-        frames = OUTPUT_BYTES * 3 * config.grid.time * video.height * video.width
+        frames = ROUNDING_BYTES_PER_VALUE * 3 * config.grid.time * video.height * video.width
         return self._dtype.itemsize * height * width * (numbers + channels * latent_frames) + frames
 
 

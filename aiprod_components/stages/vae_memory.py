@@ -13,7 +13,7 @@ from aiprod_components.families.weight_sizes import added_fractions, resident_by
 from aiprod_components.stage_table import SAMPLING_STAGES
 from aiprod_components.stages import stages_of, stages_on_ranks
 
-DRY_RUN_MEMORY = 80e9  # bytes of GPU memory that a rehearsal on the meta device assumes, unless a GPU is named
+REHEARSAL_GPU_BYTES = 80e9  # bytes of GPU memory that a rehearsal on the meta device assumes, unless a GPU is named
 # The budget on a CPU, as a fraction of RAM. The rest is for weights, other processes, and the temporary copies that convolutions make.
 RAM_FRACTION = 0.25
 
@@ -28,8 +28,8 @@ def memory_budget_of(family: Family, device: torch.device) -> MemoryBudget:
     if device.type == "cpu":
         return MemoryBudget(RAM_FRACTION * total_bytes(), total_bytes())  # plan for a part of the RAM; the limit is all of it
     if device.type == "meta":
-        return budget_on_own_gpu(family, DRY_RUN_MEMORY)
-    return budget_among_pools(family, "vae_decoder", memory=total_memory(device), share=1.0, beside=stages_of(family))
+        return budget_on_own_gpu(family, REHEARSAL_GPU_BYTES)
+    return budget_among_pools(family, "vae_decoder", memory=total_memory(device), share=1.0, neighbours=stages_of(family))
 
 
 def total_memory(device: torch.device) -> float:
@@ -45,13 +45,13 @@ def budget_on_own_gpu(family: Family, memory: float) -> MemoryBudget:
     return budget_in_pool(memory, weights=resident_bytes(family, "vae_decoder"))
 
 
-def budget_among_pools(family: Family, stage: str, *, memory: float, share: float, beside: Sequence[str]) -> MemoryBudget:
+def budget_among_pools(family: Family, stage: str, *, memory: float, share: float, neighbours: Sequence[str]) -> MemoryBudget:
     """Return the budget of a stage that has the fraction `share` of a GPU with `memory` bytes.
 
-    `beside` names the family's stages that may be on the same GPU. If the GPU cannot hold the weights of all these
+    `neighbours` names the family's stages that may be on the same GPU. If the GPU cannot hold the weights of all these
     stages, the largest of them are assumed to be on other GPUs.
     """
-    other_sizes = (resident_bytes(family, other) for other in beside if other != stage)
+    other_sizes = (resident_bytes(family, other) for other in neighbours if other != stage)
     sizes = sorted(size for size in other_sizes if size)
     own = resident_bytes(family, stage)
     while sizes and own + sum(sizes) > memory:
@@ -83,5 +83,5 @@ def budget_of_replica(
     """
     if len(process) > 1 or share >= 1:
         return budget_in_shared_process(min(share, 1) * memory, weights=_weights_of(process), own=resident_bytes(family, stage))
-    beside = [other for other in stages_of(family) if gpus <= 1 or other not in SAMPLING_STAGES]
-    return budget_among_pools(family, stage, memory=memory, share=share, beside=beside)
+    neighbours = [other for other in stages_of(family) if gpus <= 1 or other not in SAMPLING_STAGES]
+    return budget_among_pools(family, stage, memory=memory, share=share, neighbours=neighbours)

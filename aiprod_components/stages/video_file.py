@@ -31,10 +31,10 @@ from aiprod_components.watermarks import Watermark
 
 Pixels = UInt8[Tensor, "1 t H W 3"]
 MEDIA_TYPES = {"mp4": "video/mp4", NPY: NPY_TYPE, **STILL_TYPES}  # by container
-CHUNK = 16  # the number of frames that are copied from the GPU to RAM at a time, where a decoder does not choose its own
+FRAMES_PER_COPY = 16  # frames copied from the GPU to RAM at a time, unless a decoder chooses its own number
 # A decoder may deliver its frames in chunks of any length. A chunk with more bytes than this is split into pieces.
 PIECE_BYTES = 100_000_000  # about 16 frames of 1080p
-CACHED_BYTES = 4_000_000  # a thread watermarks about this many bytes of frames at a time, few enough for the CPU's cache
+WATERMARK_BATCH_BYTES = 4_000_000  # a thread watermarks about this many bytes of frames at a time, few enough for the CPU's cache
 
 
 def make_video(chunks: Iterator[Pixels], call: DecodeVideo, *, watermark: Watermark | None, encoder: Encoder) -> Video:
@@ -115,7 +115,7 @@ def make_part(chunks: Iterator[Pixels], call: EncodePart, *, watermark: Watermar
 
 def in_bytes(frames: Float[Tensor, "1 3 T H W"]) -> Iterator[Pixels]:
     """Yield frames with values from about -1 to 1, as diffusers' VAEs decode them, a few at a time."""
-    for part in frames.split(CHUNK, dim=2) if frames.shape[2] else ():
+    for part in frames.split(FRAMES_PER_COPY, dim=2) if frames.shape[2] else ():
         yield to_host(to_bytes(part * 0.5 + 0.5))  # on the device, so that only bytes are copied
 
 
@@ -129,7 +129,7 @@ def _with_watermark(frames: Pixels, watermark: Watermark | None, *, start: int) 
     """Return the frames with their watermark. `start` is the number of the first."""
     if watermark is None:
         return frames
-    at_once = max(CACHED_BYTES // frames[:, 0].nbytes, 1)
+    at_once = max(WATERMARK_BATCH_BYTES // frames[:, 0].nbytes, 1)
     if frames.shape[1] <= at_once:
         return watermark.apply(frames, start=start)
 

@@ -25,12 +25,14 @@ from aiprod_components.models.text.tokenizer_files import read_tokenizer
 from aiprod_components.values import VideoShape
 
 ASPECTS = ("VQ", "MQ", "TA")  # visual quality, motion quality, text alignment
-TOKENS = [f"<|{aspect}_reward|>" for aspect in ASPECTS]
-INSTRUCTION = "DETAILED_PROMPT_WITH_SPECIAL_TOKEN"  # the variable in the folder's prompt_template.py that holds the instruction
-PROMPT = "{text_prompt}"  # the placeholder for the video's prompt in that instruction
+REWARD_TOKENS = [f"<|{aspect}_reward|>" for aspect in ASPECTS]
+INSTRUCTION_VARIABLE = "DETAILED_PROMPT_WITH_SPECIAL_TOKEN"  # the variable in the folder's prompt_template.py that holds the instruction
+PROMPT_PLACEHOLDER = "{text_prompt}"  # the placeholder for the video's prompt in that instruction
 # Qwen2-VL's chat template, up to the end of the instruction. Attention is causal, so what would follow changes no
 # score.
-CHAT = "<|im_start|>system\nYou are a helpful assistant.<|im_end|>\n<|im_start|>user\n<|vision_start|>{video}<|vision_end|>{instruction}"
+CHAT_TEMPLATE = (
+    "<|im_start|>system\nYou are a helpful assistant.<|im_end|>\n<|im_start|>user\n<|vision_start|>{video}<|vision_end|>{instruction}"
+)
 # Qwen2-VL's minimums: the frames of a video, and the pixels of a frame.
 MIN_FRAMES = 4
 MIN_FRAME_PIXELS = 128 * 28 * 28
@@ -68,7 +70,7 @@ class VideoReward:
             self._settings = Settings.model_validate_json((folder / "model_config.json").read_bytes())
             self._instruction = _read_instruction(folder / "prompt_template.py")
             self._tokenizer: Any = read_tokenizer(folder / "base")
-            self._tokenizer.add_tokens(TOKENS, special_tokens=True)
+            self._tokenizer.add_tokens(REWARD_TOKENS, special_tokens=True)
             network, head = _load_network(folder, alpha=self._settings.lora_alpha, vocabulary=len(self._tokenizer), device=device)
         except ValidationError as error:
             problem = error.errors()[0]
@@ -93,8 +95,8 @@ class VideoReward:
         device = self._head.device
         vision = self._network.config.vision_config
         patches, grid = to_patches(frames.to(device), vision, max_pixels=self._settings.max_pixels)
-        instruction = self._instruction.replace(PROMPT, prompt.replace("<|", "< |"))  # a prompt must not spell special tokens
-        chat = CHAT.format(video="<|video_pad|>" * (len(patches) // vision.spatial_merge_size**2), instruction=instruction)
+        instruction = self._instruction.replace(PROMPT_PLACEHOLDER, prompt.replace("<|", "< |"))  # a prompt must not spell special tokens
+        chat = CHAT_TEMPLATE.format(video="<|video_pad|>" * (len(patches) // vision.spatial_merge_size**2), instruction=instruction)
         tokens: list[int] = self._tokenizer.encode(chat, add_special_tokens=False)
         hidden = self._network(
             input_ids=torch.tensor([tokens], device=device),
@@ -104,7 +106,7 @@ class VideoReward:
             video_grid_thw=torch.tensor([grid], device=device),
             use_cache=False,
         ).last_hidden_state
-        places = [tokens.index(token) for token in self._tokenizer.convert_tokens_to_ids(TOKENS)]
+        places = [tokens.index(token) for token in self._tokenizer.convert_tokens_to_ids(REWARD_TOKENS)]
         known = self._settings.statistics
         mean, deviation = torch.tensor([[known.get(f"{aspect}_mean", 0.0), known.get(f"{aspect}_std", 1.0)] for aspect in ASPECTS]).T
         return ((hidden[0, places].float() @ self._head).cpu() - mean) / deviation
@@ -133,12 +135,12 @@ def _read_instruction(file: Path) -> str:
     """Return the instruction that the model was trained with. Its authors publish it in a Python file, which is parsed and never run."""
     for statement in ast.parse(file.read_bytes()).body:
         match statement:
-            case ast.Assign(targets=[ast.Name(id=name)], value=ast.Constant(value=str(text))) if name == INSTRUCTION:
-                if all(text.count(part) == 1 for part in (*TOKENS, PROMPT)):
+            case ast.Assign(targets=[ast.Name(id=name)], value=ast.Constant(value=str(text))) if name == INSTRUCTION_VARIABLE:
+                if all(text.count(part) == 1 for part in (*REWARD_TOKENS, PROMPT_PLACEHOLDER)):
                     return text
             case _:
                 pass
-    raise ValueError(f"{file.name} has no {INSTRUCTION} with {', '.join(TOKENS)} and {PROMPT}")
+    raise ValueError(f"{file.name} has no {INSTRUCTION_VARIABLE} with {', '.join(REWARD_TOKENS)} and {PROMPT_PLACEHOLDER}")
 
 
 def _load_network(folder: Path, *, alpha: float, vocabulary: int, device: torch.device) -> tuple[Any, Float[Tensor, " D"]]:

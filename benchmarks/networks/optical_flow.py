@@ -15,7 +15,7 @@ from einops import rearrange
 
 from aiprod_components.architectures import make_family
 from aiprod_components.models.flow.variational import ZERO_FLOW_PIXELS, refine_flow
-from aiprod_components.stages.optical_flow import HALVINGS, OWN_UPDATES
+from aiprod_components.stages.optical_flow import REFINEMENT_COARSE_LEVELS, SMALL_RAFT_ITERATIONS
 from benchmarks.measuring import read_options, save
 from testbed.instruments.optical_flow import (
     CLIPS,
@@ -34,14 +34,14 @@ from testbed.instruments.optical_flow import (
 
 def unrefined() -> Estimate:
     raft = make_family("miniature").load("raft")
-    return lambda pair: raft(*(rearrange(pair, "t h w c -> t 1 c h w") / 255), updates=OWN_UPDATES)[0]
+    return lambda pair: raft(*(rearrange(pair, "t h w c -> t 1 c h w") / 255), updates=SMALL_RAFT_ITERATIONS)[0]
 
 
 def refinement_alone(pair: Pair) -> Flow:
     """Refine without a network, from a flow that is just too fast to be held at rest."""
     start = torch.full((1, 2, *pair.shape[1:3]), 3 * ZERO_FLOW_PIXELS)
     first, second = rearrange(pair, "t h w c -> t 1 c h w") / 255
-    return refine_flow(first, second, start, halvings=HALVINGS)[0]
+    return refine_flow(first, second, start, halvings=REFINEMENT_COARSE_LEVELS)[0]
 
 
 def measure_photographs(estimate: Estimate) -> dict[str, dict[str, float]]:

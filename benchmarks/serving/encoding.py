@@ -17,7 +17,7 @@ import torch
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.media.output.encoders import Encoder, as_yuv
 from aiprod_components.media.output.options import Encoding
-from aiprod_components.stages.video_file import CHUNK, make_video
+from aiprod_components.stages.video_file import FRAMES_PER_COPY, make_video
 from aiprod_components.values import VideoShape
 from benchmarks.measuring import circumstances, measured, read_options, table
 from deployments.messages.orders import Publish
@@ -33,7 +33,7 @@ def store_video(frames: np.ndarray, encoding: Encoding) -> tuple[float, bytes]:
     """Hash, check, encode and store the frames as a replica does. Return the CPU seconds and the mp4."""
     count, height, width, _ = frames.shape
     call = DecodeVideo((), VideoShape(count, height, width, 24.0))
-    chunks = iter(torch.as_tensor(frames)[None].split(CHUNK, dim=1))
+    chunks = iter(torch.as_tensor(frames)[None].split(FRAMES_PER_COPY, dim=1))
     with tempfile.TemporaryDirectory() as folder:
         store = ArtifactStore(f"file://{folder}")
         began = time.process_time()

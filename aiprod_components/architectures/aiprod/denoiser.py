@@ -83,7 +83,12 @@ class FlowStage(PreparesSampling):
         prepared = PreparedSampling.of(call)
         audio_config = None if self._audio is None or isinstance(prepared.call, Refine) else self._audio.config
         state = start_flow(
-            prepared.call, grid=self._family.grid, audio_config=audio_config, noise=prepared.drawn, patch=self._patch, device=self._device
+            prepared.call,
+            grid=self._family.grid,
+            audio_config=audio_config,
+            noise=prepared.initial_noise,
+            patch=self._patch,
+            device=self._device,
         )
         # With the option `reference`, tokens are not grouped by noise level: each is modulated separately.
         return replace(state, group=1) if self._family.options.reference else state
@@ -117,7 +122,7 @@ class FlowStage(PreparesSampling):
 
     def _predict(self, rows: Sequence[Row], *, fused: Sequence[LoraUse], video: VideoShape) -> list[RowPrediction]:
         def loras_of(numbers: Sequence[int]) -> AbstractContextManager[None]:
-            return self._loras.beside([[use for use in rows[number].loras if use not in fused] for number in numbers])
+            return self._loras.apply_unfused([[use for use in rows[number].loras if use not in fused] for number in numbers])
 
         caches_residuals = any(row.caches_residuals for row in rows)
         runner = BlockRunner([row.residuals for row in rows], threshold=self._family.options.cache, caches_residuals=caches_residuals)

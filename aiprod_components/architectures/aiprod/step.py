@@ -43,9 +43,9 @@ class RunningStep(GuidedStep):
         """Return the latents and noise levels at which a stream's sampler needs the next prediction.
 
         A sampler may need several predictions in one step, so one stream can finish before the other. A finished stream
-        has its result in `step.point`. The network still needs both streams, so it gets that result as input.
+        has its result in `step.end_point`. The network still needs both streams, so it gets that result as input.
         """
-        return step.query if step.point is None else Query(step.point.x, step.stream.levels(self._state.done + 1))
+        return step.query if step.end_point is None else Query(step.end_point.x, step.before.levels(self._state.done + 1))
 
     def rows(self) -> list[Row]:
         """Return one batch row for each guidance pass."""
@@ -78,7 +78,7 @@ class RunningStep(GuidedStep):
         return prompt.negative_embeds, prompt.negative_mask
 
     def result(self) -> FlowState:
-        images, audio = (step and step.result(velocity=step.answers[0]) for step in self._streams)
+        images, audio = (step and step.result(velocity=step.guided_velocities[0]) for step in self._streams)
         return replace(self._state, pictures=images, sound=audio, done=self._state.done + 1, block_cache=self.block_cache)
 
 
@@ -87,4 +87,4 @@ def _guide(stream: StreamStep, velocities: Velocities) -> Tensor:
     if len(velocities) == 1:
         return velocities["conditional"]
     x, levels = stream.query
-    return torch.where(levels > 0, (x - stream.estimate(velocities, free=levels > 0)) / levels, 0.0)
+    return torch.where(levels > 0, (x - stream.guided_denoised(velocities, generated_mask=levels > 0)) / levels, 0.0)

@@ -92,7 +92,7 @@ class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
 
     def start(self, call: Sample | PreparedSampling) -> LoopState:
         prepared = PreparedSampling.of(call)
-        return replace(self._start(prepared.call), drawn=prepared.drawn)
+        return replace(self._start(prepared.call), drawn=prepared.initial_noise)
 
     def _start(self, call: Sample) -> LoopState:
         state = LoopState(call, end=call.num_inference_steps, guidance=self._pipeline.guidance_by_step(call))

@@ -182,7 +182,7 @@ class Transformers:
         loras.load(uses)
         shards = self._shards.get(request.transformer)
         runner = BlockRunner([request.residuals], threshold=family.options.cache, caches_residuals=request.caches_residuals, shards=shards)
-        with loras.beside([uses]), running_blocks(runner, module, family.transformer_layout):
+        with loras.apply_unfused([uses]), running_blocks(runner, module, family.transformer_layout):
             sample = module(*request.args, **request.kwargs, return_dict=True).sample
         return Predicted(sample, None if runner.is_skipped else runner.residuals[0])
 

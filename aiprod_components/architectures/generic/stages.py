@@ -40,7 +40,7 @@ from aiprod_components.stages.base import Progress, UnfinishedResult
 from aiprod_components.stages.shared_networks import load_once
 from aiprod_components.stages.stage_loras import StageLoras
 from aiprod_components.stages.vae_decoder import VideoDecoder
-from aiprod_components.stages.video_file import CHUNK, Pixels
+from aiprod_components.stages.video_file import FRAMES_PER_COPY, Pixels
 from aiprod_components.tensors import Frames, TensorTree
 from aiprod_components.values import Footage, Video, VideoShape
 
@@ -292,7 +292,7 @@ class GenericDenoiser:
             yield
             return
         self._loras.load(call.loras)
-        with self._loras.beside([call.loras]):
+        with self._loras.apply_unfused([call.loras]):
             yield
 
 
@@ -318,7 +318,7 @@ class GenericDecoder(VideoDecoder):
         return super().compute(replace(call, clips=(Frames(pixels, made.frame_rate),), video=made), progress)
 
     def vae_frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
-        pieces = cast(Frames, call.clips[0]).pixels.split(CHUNK, dim=1)
+        pieces = cast(Frames, call.clips[0]).pixels.split(FRAMES_PER_COPY, dim=1)
         for done, piece in enumerate(pieces, start=1):
             yield piece
             progress.advance(done, len(pieces))

@@ -114,7 +114,7 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
             positions, audio_positions = self._network.positions(placeholder_video(bare_call.video, grid=grid, tokens=tokens))
             return start_audio(bare_call, grid=grid, positions=positions, audio_positions=audio_positions, tokens=tokens)
         positions, audio_positions = self._network.positions(bare_call.video)
-        drawn = prepared.drawn or self._draw_noise(bare_call)
+        drawn = prepared.initial_noise or self._draw_noise(bare_call)
         return start_joint(bare_call, drawn, grid=grid, positions=positions, audio_positions=audio_positions)
 
     def kind(self, state: JointState) -> Hashable:

@@ -184,7 +184,7 @@ class JointNetwork:
             [row.residuals for row in rows], threshold=options.cache, caches_residuals=caches_residuals, shards=self._shards
         )
         with (
-            self.loras.beside([(*self._always, *row.loras) for row in rows]),
+            self.loras.apply_unfused([(*self._always, *row.loras) for row in rows]),
             self._keeping(OTHER_DIRECTION.get(rows[0].isolated)),
             plain_forms(options.reference),
             self._sharing(rows, shared)

@@ -69,14 +69,14 @@ class RunningStep(GuidedStep):
             block_cache=self.block_cache,
             pass_inputs={kind: each for kind, each in self._pass_inputs.items() if kind in self.block_cache},
             # The clean video tokens that this step predicts, for previews and drafts.
-            predicted_clean=x - sigma * self._video.answers[-1],
+            predicted_clean=x - sigma * self._video.guided_velocities[-1],
         )
 
 
 def _guide(pinned: PinnedTokens | None, stream: StreamStep, velocities: Velocities) -> Tensor:
     """Combine the passes' velocities by guidance. All tokens have one noise level; pinned tokens head for their clean value."""
     x, sigma = stream.query
-    clean = stream.estimate(velocities)
+    clean = stream.guided_denoised(velocities)
     if pinned is not None:
         clean = clean * (1 - pinned.strength) + pinned.clean * pinned.strength
     return (x - clean) / sigma

@@ -20,7 +20,7 @@ from aiprod_components.models.tile_choice import WORKSPACE_FACTOR
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.distributed.rank_group import Ranks
 from aiprod_components.stages.frame_memory import to_host
-from aiprod_components.stages.video_file import CHUNK, Pixels
+from aiprod_components.stages.video_file import FRAMES_PER_COPY, Pixels
 from aiprod_components.tensors import TensorTree, Waveform
 
 
@@ -72,7 +72,7 @@ class ModularVAEDecoder(MultiRankDecoder):
             progress.advance(done, call.video.num_frames)
 
         for piece in self._decoding.frames(self._blocks, latents, report, partial(self._call_ranks, "decode_shard")):
-            for part in piece.split(CHUNK, dim=2):
+            for part in piece.split(FRAMES_PER_COPY, dim=2):
                 yield to_host(to_bytes(part))
             done += piece.shape[2]
             report()

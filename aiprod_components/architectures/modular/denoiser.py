@@ -115,7 +115,7 @@ class ModularDenoiser(SamplerOnRanks, PreparesSampling):
     @torch.inference_mode()
     def start(self, call: Sample | PreparedSampling) -> LoopState:
         prepared = PreparedSampling.of(call)
-        begun: LoopSetup = prepared.drawn or self._draw_noise(prepared.call)
+        begun: LoopSetup = prepared.initial_noise or self._draw_noise(prepared.call)
         fixed = begun.values.open(self._device)
         latents = {name: fixed.pop(name) for name in self._loop.changes}
         total = len(self._loop.levels(fixed))

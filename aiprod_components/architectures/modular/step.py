@@ -119,7 +119,7 @@ class Stepper:
         self._loras.load(state.call.loras)
         with (
             plain_forms(self._family.options.reference),
-            self._loras.beside([state.call.loras]),
+            self._loras.apply_unfused([state.call.loras]),
             self._modulated(state),
             nullcontext() if self._passes is None else self._passes.making(runner, state.fixed, grid=grid),
         ):

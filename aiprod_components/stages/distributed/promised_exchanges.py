@@ -19,7 +19,7 @@ import torch
 import torch.distributed as dist
 from torch import Tensor
 
-KNOWN_PASSES = 64  # max number of forward passes whose exchanges are remembered
+MAX_KNOWN_PASSES = 64  # max number of forward passes whose exchanges are remembered
 
 
 class Exchange(NamedTuple):
@@ -27,13 +27,13 @@ class Exchange(NamedTuple):
 
     sent: tuple[int, ...]
     received: tuple[int, ...]
-    row: tuple[int, ...]
+    row_shape: tuple[int, ...]
     dtype: torch.dtype
 
     @property
     def nbytes(self) -> int:
         """Return the bytes sent or the bytes received, whichever are more."""
-        return max(sum(self.sent), sum(self.received)) * math.prod(self.row) * self.dtype.itemsize
+        return max(sum(self.sent), sum(self.received)) * math.prod(self.row_shape) * self.dtype.itemsize
 
     def run(self, group: dist.ProcessGroup, parts: Tensor, out: Tensor) -> None:
         """Send the rows of `parts` to the ranks, and receive the ranks' rows into `out`."""
@@ -48,17 +48,17 @@ class PromisedExchanges:
     """
 
     def __init__(self) -> None:
-        self._known = deque[list[Exchange]](maxlen=KNOWN_PASSES)  # the exchanges of each remembered pass
-        self._passes: list[list[Exchange]] = [[]]  # the exchanges of each pass of this call; the last pass is under way
+        self._known_passes = deque[list[Exchange]](maxlen=MAX_KNOWN_PASSES)  # the exchanges of each remembered pass
+        self._current_passes: list[list[Exchange]] = [[]]  # the exchanges of each pass of this call; the last is under way
         self._promised = deque[Exchange]()  # the promised exchanges that are still to be made, in order
         self._spare = torch.empty(0, dtype=torch.uint8)  # the spare buffer
 
     def begin_pass(self) -> None:
-        self._passes.append([])
+        self._current_passes.append([])
 
-    def take(self, exchange: Exchange) -> bool:
-        """Note the next exchange, and return whether it was promised."""
-        self._passes[-1].append(exchange)
+    def record(self, exchange: Exchange) -> bool:
+        """Record the next exchange, and return whether it was promised."""
+        self._current_passes[-1].append(exchange)
         if not self._promised or self._promised[0] != exchange:
             return False
         self._promised.popleft()
@@ -69,8 +69,8 @@ class PromisedExchanges:
 
         Also allocates a spare buffer that is large enough for any of them.
         """
-        made = self._passes[-1]
-        endings = [known[len(made) :] for known in self._known if known[: len(made)] == made]
+        made = self._current_passes[-1]
+        endings = [known[len(made) :] for known in self._known_passes if known[: len(made)] == made]
         following: list[Exchange] = []
         for first, *others in zip(*endings, strict=False):
             if any(other != first for other in others):
@@ -90,16 +90,16 @@ class PromisedExchanges:
         """Take part in the exchanges that are still promised, with meaningless data. This takes no memory."""
         while self._promised:
             exchange = self._promised.popleft()
-            rows = self._spare[: exchange.nbytes].view(exchange.dtype).view(-1, *exchange.row)
+            rows = self._spare[: exchange.nbytes].view(exchange.dtype).view(-1, *exchange.row_shape)
             exchange.run(group, rows[: sum(exchange.sent)], rows[: sum(exchange.received)])
 
     def learn(self) -> None:
         """Remember the passes of this call, which all ranks have finished."""
-        for made in filter(None, self._passes):
-            if made in self._known:
-                self._known.remove(made)
-            self._known.append(made)
+        for made in filter(None, self._current_passes):
+            if made in self._known_passes:
+                self._known_passes.remove(made)
+            self._known_passes.append(made)
 
     def end_call(self) -> None:
-        self._passes = [[]]
+        self._current_passes = [[]]
         self._spare = torch.empty(0, dtype=torch.uint8)

@@ -48,13 +48,13 @@ def all_to_all(group: dist.ProcessGroup, parts: Tensor, *, sent: list[int], rece
     """
     exchange = Exchange(tuple(sent), tuple(received), tuple(parts.shape[1:]), parts.dtype)
     parts = parts.contiguous()
-    out = parts.new_empty(sum(received), *exchange.row)
+    out = parts.new_empty(sum(received), *exchange.row_shape)
     subgroup = computing_subgroup()  # the ranks that work on this call; promises are tracked only for their group
     if subgroup is None or subgroup.group is not group:
         vote_ready(group)
-    # `take` returns whether this exchange was promised, in which case it needs no vote. Otherwise the ranks vote, and
+    # `record` returns whether this exchange was promised, in which case it needs no vote. Otherwise the ranks vote, and
     # with the same vote promise the exchanges that they predict for the rest of the pass.
-    elif not subgroup.exchanges.take(exchange):
+    elif not subgroup.exchanges.record(exchange):
         remaining = subgroup.exchanges.predict_remaining(parts.device)
         vote_ready(group)
         subgroup.exchanges.promise(remaining)

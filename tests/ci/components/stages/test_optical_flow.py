@@ -87,15 +87,15 @@ def test_tiles_and_batches_give_the_flow_of_the_whole(monkeypatch: pytest.Monkey
     monkeypatch.setitem(optical_flow.RAFT_CONFIGS, "stand-in", FAMILY.load("raft").config)  # for torchvision's, which alone are tiled
     stage = FlowEstimator(FAMILY, device=torch.device("cpu"))
     whole = stage.flow_of(clip.frames, both_ways=False, progress=NoProgress()).forward
-    monkeypatch.setattr(optical_flow, "LARGEST_TILE", 20)
-    monkeypatch.setattr(optical_flow, "OVERLAP", 8)
-    monkeypatch.setattr(optical_flow, "PAIRS_AT_ONCE", 3)
+    monkeypatch.setattr(optical_flow, "MAX_TILE_SIDE", 20)
+    monkeypatch.setattr(optical_flow, "TILE_OVERLAP", 8)
+    monkeypatch.setattr(optical_flow, "MAX_FRAME_PAIRS_PER_BATCH", 3)
     parts = stage.flow_of(clip.frames, both_ways=False, progress=NoProgress()).forward
     assert error_on_things(parts, clip) < error_on_things(whole, clip) + LIMIT / 2
 
 
 def test_a_cancelled_call_ends_after_a_few_frames(stage: FlowEstimator, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(optical_flow, "PAIRS_AT_ONCE", 1)
+    monkeypatch.setattr(optical_flow, "MAX_FRAME_PAIRS_PER_BATCH", 1)
     counter = Counter(stop_at=2)
     with pytest.raises(CancelledError):
         stage.flow_of(clip_of().frames, both_ways=False, progress=counter)

@@ -14,7 +14,7 @@ from transformers.models.qwen2_vl.image_processing_pil_qwen2_vl import Qwen2VLIm
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import CheckpointError, ConfigError
 from aiprod_components.stages import stages_of
-from aiprod_components.stages.video_reward import CHAT, TOKENS, VideoReward
+from aiprod_components.stages.video_reward import CHAT_TEMPLATE, REWARD_TOKENS, VideoReward
 from aiprod_components.values import VideoShape
 from tests.support.video_reward import INSTRUCTION, SETTINGS, make_video_reward
 
@@ -42,8 +42,8 @@ def scorer(folder: Path) -> VideoReward:
 @torch.inference_mode()
 def test_rewards_are_those_of_the_unmerged_model_on_the_patches_of_transformers(scorer: VideoReward, original: Any, folder: Path) -> None:
     tokenizer = AutoTokenizer.from_pretrained(folder / "base")
-    tokenizer.add_tokens(TOKENS, special_tokens=True)
-    chat = CHAT.format(video="<|video_pad|>" * 16, instruction=INSTRUCTION.format(text_prompt="a {ball}"))
+    tokenizer.add_tokens(REWARD_TOKENS, special_tokens=True)
+    chat = CHAT_TEMPLATE.format(video="<|video_pad|>" * 16, instruction=INSTRUCTION.format(text_prompt="a {ball}"))
     ids = torch.tensor([tokenizer.encode(f"{chat}<|im_end|>\n<|im_start|>assistant\n")])
     patches = Qwen2VLImageProcessorPil()(images=list(IMAGES.numpy()), return_tensors="pt").pixel_values
     embeds = original.get_input_embeddings()(ids)

@@ -124,7 +124,7 @@ def test_a_narrow_file_in_the_original_names_is_near_the_folder_also_with_a_lora
     narrow = replace(full, options=full.options.changed(transformer=write_own_names(folder_of("2.3"), write, tmp_path / name)))
     one, other = (JointNetwork(family, "transformer", device=CPU) for family in (narrow, full))
     for loras in ([], [LoraUse("distilled", 1.0)]):
-        with one.loras.beside([loras]), other.loras.beside([loras]):
+        with one.loras.apply_unfused([loras]), other.loras.apply_unfused([loras]):
             made, expected = (answers(each._transformer, dtype=torch.float32)[0] for each in (one, other))
         assert 0 < (made - expected).norm() / expected.norm() < near
 
@@ -155,7 +155,7 @@ def test_a_refiner_in_int8_stays_so_beside_its_distilled_lora(reference, folder_
     files = write_own_names(folder, write, tmp_path)
     families = [family_of(folder, loras=str(tmp_path / "loras"), transformer=file, reference=reference) for file in files]
     narrow, wide = (JointNetwork(family, "transformer", device=CPU, fused="distilled") for family in families)
-    with narrow.loras.beside([narrow._always]):
+    with narrow.loras.apply_unfused([narrow._always]):
         made, expected = (answers(each._transformer, dtype=torch.float32)[0] for each in (narrow, wide))
     assert (made - expected).norm() / expected.norm() < 1e-4  # a fused LoRA rounds float32 in other places
     assert sum(each.nbytes for each in narrow._transformer.state_dict().values()) == families[0].quantized_bytes("transformer")

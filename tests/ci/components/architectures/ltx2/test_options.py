@@ -180,7 +180,7 @@ def test_a_lora_is_fused_before_weights_are_narrowed(family_of: FamilyOf):
 def test_a_requests_lora_stays_wide_beside_narrow_weights_and_leaves_no_trace(precision: str, family_of: FamilyOf):
     wide, narrow = (JointNetwork(family_of(precision=each), "transformer", device=CPU) for each in ("bfloat16", precision))
     before = answers(narrow._transformer)
-    with wide.loras.beside([[LoraUse("edges", 1.0)]]), narrow.loras.beside([[LoraUse("edges", 1.0)]]):
+    with wide.loras.apply_unfused([[LoraUse("edges", 1.0)]]), narrow.loras.apply_unfused([[LoraUse("edges", 1.0)]]):
         with_lora, expected = answers(narrow._transformer), answers(wide._transformer)
     near = {"float8": 0.1, "float8_products": 0.2}[precision]
     assert max(differences(with_lora, expected)) < near < min(differences(with_lora, before))
@@ -221,7 +221,7 @@ def test_a_lora_in_compiled_blocks_is_heard_and_gone_again(family_of: FamilyOf):
     network, plain = (JointNetwork(family_of(precision="float32", compile=each), "transformer", device=CPU) for each in (True, False))
     ask = partial(answers, dtype=torch.float32)
     before = ask(network._transformer)
-    with network.loras.beside([[LoraUse("distilled", 0.5)]]), plain.loras.beside([[LoraUse("distilled", 0.5)]]):
+    with network.loras.apply_unfused([[LoraUse("distilled", 0.5)]]), plain.loras.apply_unfused([[LoraUse("distilled", 0.5)]]):
         heard = ask(network._transformer)
         # Compiled blocks merge no LoRA into a weight, and so round differently.
         assert max(differences(heard, ask(plain._transformer))) < 1e-5 < min(differences(heard, before))

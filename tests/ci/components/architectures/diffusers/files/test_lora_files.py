@@ -53,7 +53,7 @@ def answer_with(family, tensors, *, scale=1.0):
     save_file({key: tensor.detach().contiguous() for key, tensor in tensors.items()}, family.lora_folder / "x.safetensors")
     transformer = family.load("transformer")
     before = answer(transformer)
-    with StageLoras(family, LoraFuser(transformer)).beside([[LoraUse("x", scale)]]):
+    with StageLoras(family, LoraFuser(transformer)).apply_unfused([[LoraUse("x", scale)]]):
         made = answer(transformer)
     assert torch.equal(answer(transformer), before) and (made - before).abs().max() > 0.01
     return made
@@ -171,7 +171,7 @@ def test_lokr_and_dora_of_a_layer_that_diffusers_splits_change_its_joined_weight
         parts["dora_scale"] = 1 + draw(224, 1).abs()
         weight = weight / weight.norm(dim=1, keepdim=True) * parts["dora_scale"]
     save_file({f"lora_unet_single_blocks_0_linear1.{role}": tensor for role, tensor in parts.items()}, tmp_path / "x.safetensors")
-    with StageLoras(flux, LoraFuser(transformer)).beside([[LoraUse("x", 1.0)]]):
+    with StageLoras(flux, LoraFuser(transformer)).apply_unfused([[LoraUse("x", 1.0)]]):
         made = torch.cat([layer(x) for layer in layers], dim=-1)
     torch.testing.assert_close(made, x @ weight.T + torch.cat([layer.bias for layer in layers]), rtol=1e-4, atol=1e-4)
     assert flux.lora("x").skipped == ()

@@ -105,7 +105,7 @@ def factors_for(folder: Path) -> Factors:
 
 
 def worn(network: JointNetwork, name: str) -> list[Tensor]:
-    with network.loras.beside([[LoraUse(name, 1.0)]]):
+    with network.loras.apply_unfused([[LoraUse(name, 1.0)]]):
         return answers(network._transformer, dtype=torch.float32)
 
 
