@@ -121,7 +121,7 @@ class Erasure:
         lines = self._lines.find(self._users, self._job_ids)
         media = self._find_media(lines.media, {digest for job in theirs for digest in job.uploads})
         others_uploads = {digest for job in stored if job.id not in self._job_ids for digest in job.uploads}
-        shared = [file for file, digest in media.items() if file in lines.others_media or digest in others_uploads]
+        shared = [file for file, digest in media.items() if file in lines.media_of_other_requests or digest in others_uploads]
         return FoundData(
             jobs=[job.id for job in theirs],
             files=[file for file in media if file not in shared],

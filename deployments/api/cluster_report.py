@@ -9,7 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
-from prometheus_client.metrics_core import Metric as Family
+from prometheus_client.metrics_core import Metric as MetricFamily
 from ray.exceptions import RayError
 from ray.serve.exceptions import RayServeException
 from ray.serve.handle import DeploymentHandle
@@ -145,9 +145,9 @@ class ClusterReport:
             return {}
         return await in_database_thread(self._storage.jobs.count_waiting_for, missing)
 
-    async def _count_requests(self) -> list[list[Family]]:
+    async def _count_requests(self) -> list[list[MetricFamily]]:
         """Return the request metrics of the ingresses that answer in time, or else this one's."""
-        answers: list[list[Family] | Exception] = []
+        answers: list[list[MetricFamily] | Exception] = []
         if self._ingresses is not None:
             with suppress(RayError, RayServeException, TimeoutError):
                 async with asyncio.timeout(2 * CALL_TIMEOUT_SECONDS):

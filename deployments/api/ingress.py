@@ -150,7 +150,7 @@ class Ingress(UnhealthyAfterShutdown):
             log.warning("telling the dispatcher to cancel %s failed: %s", job_id, type(error).__name__)
 
     def _health_of(self, known: HeadReport) -> dict[str, Any]:
-        return health_of(self._report.states(known), weakened=known.survey.weakened)
+        return health_of(self._report.states(known), degraded=known.survey.degraded)
 
     async def _health(self) -> dict[str, Any]:
         return self._health_of(await self._head.get()) | await self._report.check_database()

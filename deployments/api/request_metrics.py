@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from prometheus_client.metrics_core import Metric as Family
+from prometheus_client.metrics_core import Metric as MetricFamily
 from starlette.datastructures import QueryParams
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
@@ -78,7 +78,7 @@ def count_overload(protocol: str, refusals: int) -> None:
     _registry.add(API_REFUSALS, refusals, reason=errors.OverloadedError.code)
 
 
-def collect_requests() -> list[Family]:
+def collect_requests() -> list[MetricFamily]:
     """Return the series of this process."""
     return _registry.collect(f"{socket.gethostname()}-{os.getpid()}")
 

@@ -21,7 +21,7 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-GONE_SECONDS = 30.0  # a deployment without a post for this long counts as deleted
+POST_EXPIRY_SECONDS = 30.0  # a deployment without a post for this long counts as deleted
 # A deployment that jobs need is "overdue" once it has had no replica for OVERDUE_STARTS * `start_seconds` (a replica's
 # start time). Its GPU may have been lost with a node, so the other deployments then free a GPU for it.
 OVERDUE_STARTS = 10
@@ -103,7 +103,7 @@ class FixedGPUs:
         for name, count in self.counts.items():
             if count != before[name]:
                 message = "deployment %s goes from %d to %d replicas: %.0f s of work are due"
-                log.info(message, name, before[name], count, bids[name].seconds)
+                log.info(message, name, before[name], count, bids[name].due_seconds)
 
     def _bid(self, name: str, post: Post, share: int, now: float) -> Bid:
         payback = PAYBACK_STARTS * self.args.start_seconds
@@ -118,14 +118,14 @@ class FixedGPUs:
             ready=post.ready,
             min_replicas=max(post.min_replicas, 0 if is_idle else 1),
             max_replicas=post.max_replicas,
-            useful=post.useful,
-            seconds=due,
-            deferred=sum(work.values()) - due,
+            useful_replicas=post.useful,
+            due_seconds=due,
+            deferred_seconds=sum(work.values()) - due,
             is_idle=is_idle,
         )
         if post.work is None and not is_idle:
             # Nobody knows its work yet, so it gives a GPU only to a deployment that has none.
-            return replace(bid, useful=share, seconds=math.inf)
+            return replace(bid, useful_replicas=share, due_seconds=math.inf)
         return bid
 
     def _usable(self, bids: Mapping[str, Bid], now: float) -> int:
@@ -164,7 +164,7 @@ class Board:
 
     def post(self, posts: Mapping[str, Post], *, now: float) -> None:
         """Take an application's posts, and forget what no policy has mentioned for long."""
-        since = now - GONE_SECONDS
+        since = now - POST_EXPIRY_SECONDS
         self._posts = {name: post for name, post in self._posts.items() if post.at >= since}
         self._posts |= posts
         self._start.note(self._posts, now=now)

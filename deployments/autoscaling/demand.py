@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from aiprod_components.stage_table import MAX_HOST_CALLS
-from deployments.autoscaling.live_work import Group, LiveWork
+from deployments.autoscaling.live_work import JobGroup, LiveWork
 from deployments.jobs.records import StepReceipt
 from deployments.jobs.work import Task
 
@@ -82,9 +82,9 @@ def seconds_left(
 
 def group(jobs: Iterable[tuple[float, Mapping[str, float]]], *, horizon: float = 0.0) -> LiveWork:
     """Group jobs that still need the same stages. Each item is a number of equal jobs, and the seconds that one of them needs by stage."""
-    groups: dict[frozenset[str], Group] = {}
+    groups: dict[frozenset[str], JobGroup] = {}
     for count, left in jobs:
-        known = groups.get(frozenset(left), Group(0.0, dict.fromkeys(left, 0.0)))
+        known = groups.get(frozenset(left), JobGroup(0.0, dict.fromkeys(left, 0.0)))
         seconds = {stage: spent + count * left[stage] for stage, spent in known.seconds.items()}
-        groups[frozenset(left)] = Group(known.jobs + count, seconds, horizon)
+        groups[frozenset(left)] = JobGroup(known.jobs + count, seconds, horizon)
     return tuple(found for stages, found in groups.items() if stages)

@@ -24,23 +24,23 @@ ReplicaCounts = dict[str, int]  # replicas by deployment
 class Bid:
     """Describes a deployment's demand for GPUs.
 
-    gpus          the GPUs that one replica takes
-    ready         its replicas that are serving
-    min_replicas  the lower limit of its replica count
-    max_replicas  the upper limit of its replica count
-    useful        the most replicas that it can keep busy; the other stages of its jobs may be too slow to feed more
-    seconds       seconds of work that is due
-    deferred      seconds of work that can wait
-    is_idle       whether no job has needed it recently
+    gpus              the GPUs that one replica takes
+    ready             its replicas that are serving
+    min_replicas      the lower limit of its replica count
+    max_replicas      the upper limit of its replica count
+    useful_replicas   the most replicas that it can keep busy; the other stages of its jobs may be too slow to feed more
+    due_seconds       seconds of work that is due
+    deferred_seconds  seconds of work that can wait
+    is_idle           whether no job has needed it recently
     """
 
     gpus: int
     ready: int
     min_replicas: int
     max_replicas: int
-    useful: int
-    seconds: float
-    deferred: float = 0.0
+    useful_replicas: int
+    due_seconds: float
+    deferred_seconds: float = 0.0
     is_idle: bool = False
 
 
@@ -54,7 +54,7 @@ def divide(gpus: int, bids: Mapping[str, Bid], counts: ReplicaCounts, *, start: 
     counts = by_due_work.fill(by_due_work.bound(counts))
     counts = by_due_work.balance(counts, givers=bids.keys())
     # Then count the deferred work too, but take GPUs only from idle deployments.
-    bids_with_deferred = {name: replace(bid, seconds=bid.seconds + bid.deferred) for name, bid in bids.items()}
+    bids_with_deferred = {name: replace(bid, due_seconds=bid.due_seconds + bid.deferred_seconds) for name, bid in bids.items()}
     idle = [name for name, bid in bids.items() if bid.is_idle]
     by_all_work = _Division(gpus, bids_with_deferred, start)
     return by_due_work.fill(by_all_work.balance(counts, givers=idle))
@@ -116,7 +116,7 @@ class _Division:
         bid = self.bids[name]
         if not bid.ready:  # one that fails to start would draw all GPUs with its growing queue
             return False
-        has_work = replicas <= min(bid.useful, bid.max_replicas)
+        has_work = replicas <= min(bid.useful_replicas, bid.max_replicas)
         return has_work and self._finish(name, replicas) >= PAYBACK_STARTS * self.start
 
     def _free_gpus(
@@ -139,13 +139,13 @@ class _Division:
 
     def _lag(self, name: str, replicas: int) -> float:
         """Return when this many replicas finish, or 0 if more of them would not help."""
-        return self._finish(name, replicas) if replicas < self.bids[name].useful else 0.0
+        return self._finish(name, replicas) if replicas < self.bids[name].useful_replicas else 0.0
 
     def _finish(self, name: str, replicas: int) -> float:
         """Return the seconds in which this many replicas do the work, with their starts."""
         bid = self.bids[name]
         starting = max(replicas - bid.ready, 0)
-        return (bid.seconds + starting * self.start) / replicas if replicas else math.inf
+        return (bid.due_seconds + starting * self.start) / replicas if replicas else math.inf
 
     def _free(self, counts: ReplicaCounts) -> int:
         return self.gpus - sum(self.bids[name].gpus * count for name, count in counts.items())

@@ -21,7 +21,7 @@ from deployments.telemetry.logs import logger
 log = logger(__name__)
 
 
-class Group(NamedTuple):
+class JobGroup(NamedTuple):
     """Describes jobs that still need the same stages."""
 
     jobs: float  # the number of jobs
@@ -29,7 +29,7 @@ class Group(NamedTuple):
     horizon: float = 0.0  # for the jobs of a batch, the seconds from now in which they should be done; 0 for other jobs
 
 
-LiveWork = tuple[Group, ...]  # each job is in exactly one group; a stage that no job needs does not appear
+LiveWork = tuple[JobGroup, ...]  # each job is in exactly one group; a stage that no job needs does not appear
 
 
 def to_text(work: LiveWork, *, at: float) -> str:
@@ -39,7 +39,7 @@ def to_text(work: LiveWork, *, at: float) -> str:
 
 
 def from_text(text: str | bytes) -> LiveWork:
-    return tuple(Group(*each) for each in json.loads(text)["work"])
+    return tuple(JobGroup(*each) for each in json.loads(text)["work"])
 
 
 def _key(application: str) -> str:

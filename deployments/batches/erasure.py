@@ -35,7 +35,7 @@ class FoundLines:
     rows: LineNumbers = field(default_factory=dict[str, set[int]])  # lines whose results are in the database, by batch id
     users: set[str] = field(default_factory=set[str])  # the end users for whom a request was found
     media: set[str] = field(default_factory=set[str])  # ids of the uploaded files that the found requests use
-    others_media: set[str] = field(default_factory=set[str])  # ids of the uploaded files that all other requests use
+    media_of_other_requests: set[str] = field(default_factory=set[str])  # the same for the requests that stay
 
     def count(self) -> int:
         """Count requests and results."""
@@ -94,7 +94,7 @@ class LineEraser:
                 media = {named.decode() for named in FILE_ID.findall(text)}
                 user = Line(number, 0, text.strip()).end_user()
                 if user is None or user not in users:
-                    found.others_media |= media
+                    found.media_of_other_requests |= media
                     continue
                 found.requests.setdefault(file_id, set()).add(number)
                 found.users.add(user)

@@ -40,8 +40,8 @@ class Feeder:
         # These two queues hold the feeder's own actions, not jobs. They run the actions in the background, and wake the
         # feeder when a batch's actions have finished.
         # The queues are separate, because creating a job may wait minutes for a media download. That must not delay other actions.
-        self._submitting = FairQueue(self._wake.set)  # creates jobs for lines
-        self._ending = FairQueue(self._wake.set)  # collects results, cancels jobs and writes the result files
+        self._submit_queue = FairQueue(self._wake.set)  # creates jobs for lines
+        self._finish_queue = FairQueue(self._wake.set)  # collects results, cancels jobs and writes the result files
         self._is_live = False  # whether any batch is believed to be live
 
     def note_live_batch(self) -> None:
@@ -55,13 +55,13 @@ class Feeder:
         self._wake.set()
 
     def stop(self) -> None:
-        self._submitting.cancel_all()
-        self._ending.cancel_all()
+        self._submit_queue.cancel_all()
+        self._finish_queue.cancel_all()
 
     async def feed(self) -> None:
         """Run one round: wait for a wake-up or the next poll, then start the actions that each batch needs now.
 
-        `_submitting` and `_ending` each ignore new actions for a batch while they still run earlier ones for that batch.
+        `_submit_queue` and `_finish_queue` each ignore new actions for a batch while they still run earlier ones for that batch.
         """
         with suppress(TimeoutError):
             async with asyncio.timeout(POLL_SECONDS if self._is_live else None):
@@ -69,8 +69,8 @@ class Feeder:
         self._wake.clear()
         if self.is_paused:
             return
-        self._submitting.forget_ended()
-        self._ending.forget_ended()
+        self._submit_queue.forget_ended()
+        self._finish_queue.forget_ended()
         found = await in_database_thread(self._storage.batches.live)
         self._is_live = bool(found)
         self._submitter.keep_only({live.batch.id for live in found})
@@ -79,10 +79,10 @@ class Feeder:
         for live in found:
             batch = live.batch
             if batch.outcome is not None or live.is_late:  # the batch is ending, or its deadline has passed
-                self._submitting.cancel(batch)
+                self._submit_queue.cancel(batch)
             elif self._submitter.is_due(live) and live.queued <= MAX_QUEUED_PER_BATCH // 2:
-                self._submitting.start(batch, [partial(self._submitter.submit, batch, MAX_QUEUED_PER_BATCH - live.queued)])
-            self._ending.start(batch, self._endings(live))
+                self._submit_queue.start(batch, [partial(self._submitter.submit, batch, MAX_QUEUED_PER_BATCH - live.queued)])
+            self._finish_queue.start(batch, self._endings(live))
 
     def _endings(self, live: LiveBatch) -> list[Action]:
         """Return the actions that are due to end a batch, or some of its lines."""

@@ -286,8 +286,8 @@ class Dispatcher(UnhealthyAfterShutdown):
         stages = self._stages.now
         for attempt in self._attempts.values():
             attempt.limit_wait(self._config.max_wait_hours)
-            for stage_id in attempt.awaited_stages & stages.absent.keys():
-                attempt.interrupt_calls(f"stage {stage_id} has no replica: {stages.absent[stage_id]}")
+            for stage_id in attempt.awaited_stages & stages.down.keys():
+                attempt.interrupt_calls(f"stage {stage_id} has no replica: {stages.down[stage_id]}")
         if not self._claims.free_slots():  # then no look at the queue tells of batches, which must still be cancelled and expire
             self._feeder.note_live_batch()
         self._claims.wake()

@@ -30,14 +30,14 @@ class PlannedJob:
         return JobResults(self.job, self.plan, weights, args=args, storage=storage, source_chunks=self.source_chunks)
 
 
-def plan_job(job: Job, *, args: ApiArgs, families: Mapping[str, Family], storage: Storage, count: ChargeBytes | None = None) -> PlannedJob:
+def plan_job(job: Job, *, args: ApiArgs, families: Mapping[str, Family], storage: Storage, charge: ChargeBytes | None = None) -> PlannedJob:
     """Plan a claimed job.
 
-    `count` is called with a number of bytes as the job's uploads are loaded, so that the caller can limit their memory.
+    `charge` is called with a number of bytes as the job's uploads are loaded, so that the caller can limit their memory.
     Raises InvalidRequestError if the job's family can no longer serve the request.
     """
     family = families[job.family]
-    request = load_job_request(job, family=family, storage=storage, charge=count)
+    request = load_job_request(job, family=family, storage=storage, charge=charge)
     plan = plan_video(request, family=family, families=families)
     # A streamed video is delivered in parts while it is being made. It needs extra steps that encode those parts.
     unmoderated_plan = with_stream_parts(plan) if job.is_streamed else plan

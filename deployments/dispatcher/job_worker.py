@@ -83,10 +83,10 @@ class JobWorker:
         # Tracks which weights each family's stages have loaded.
         self._weights = {name: KnownWeights(name, stages_of(family), cluster) for name, family in families.items()}
         # Limits how many calls of batch jobs each stage gets at once, so that interactive jobs find the stage free.
-        # A `stage_id` is "FAMILY.STAGE". `stages.now` is the latest known state of the stages: `spare` has each stage's
+        # A `stage_id` is "FAMILY.STAGE". `stages.now` is the latest known state of the stages: `max_batch_calls` has each stage's
         # limit, and `shared_apps` names the process of each stage that shares one.
         self._gates = BatchGates(
-            lambda stage_id: stages.now.spare.get(stage_id, 1),
+            lambda stage_id: stages.now.max_batch_calls.get(stage_id, 1),
             shared_app_of=lambda stage_id: stages.now.shared_apps.get(stage_id),  # noqa: PLW0108 - `now` changes
         )
         # Batch jobs and interactive jobs each have their own memory budget for uploads, because a batch job holds its
@@ -151,7 +151,7 @@ class JobWorker:
             uploads.close()  # what an earlier try has counted
             count = uploads.enter_context(self._upload_budgets[job.job_class].hold(job.tenant))
             planned = await in_store_thread(
-                partial(plan_job, job, args=self._args, families=self._families, storage=self._storage, count=count)
+                partial(plan_job, job, args=self._args, families=self._families, storage=self._storage, charge=count)
             )
             for other in planned.plan.other_families:  # their steps name their stages as FAMILY.STAGE
                 theirs, their_weights = await self._find_family(attempt, other)

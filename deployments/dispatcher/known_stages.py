@@ -27,21 +27,21 @@ HEAD_LOST_SECONDS = 10.0  # Ray's head counts as lost after this long without a 
 class StageAvailability:
     """Describes which stages are available. A stage is named FAMILY.STAGE, which the code calls its `stage_id`.
 
-    absent       the stages that cannot respond, each with the reason; a job that waits for such a stage is requeued
-    missing      the absent stages, plus those that are loading for the first time; a job that needs such a stage is not claimed
-    empty        the deployed stages that have no replica now; they cannot get a replica while Ray's head is lost
-    families     the families with at least one stage that is not missing
-    is_draining  whether an operator has told the dispatchers to claim no more jobs
-    spare        for each stage: the max number of concurrent calls that this dispatcher may send for batch jobs
-    shared_apps  for each stage that shares a process with other stages: the Serve application of that process
+    down              the stages that cannot respond, each with the reason; a job that waits for such a stage is requeued
+    missing           the stages that are down or are loading for the first time; a job that needs such a stage is not claimed
+    without_replicas  the deployed stages that have no replica now; they cannot get a replica while Ray's head is lost
+    families          the families with at least one stage that is not missing
+    is_draining       whether an operator has told the dispatchers to claim no more jobs
+    max_batch_calls   for each stage: the max number of concurrent calls that this dispatcher may send for batch jobs
+    shared_apps       for each stage that shares a process with other stages: the Serve application of that process
     """
 
-    absent: Mapping[str, str] = field(default_factory=dict[str, str])
+    down: Mapping[str, str] = field(default_factory=dict[str, str])
     missing: frozenset[str] = frozenset()
-    empty: frozenset[str] = frozenset()
+    without_replicas: frozenset[str] = frozenset()
     families: tuple[str, ...] = ()
     is_draining: bool = False
-    spare: Mapping[str, int] = field(default_factory=dict[str, int])
+    max_batch_calls: Mapping[str, int] = field(default_factory=dict[str, int])
     shared_apps: Mapping[str, str] = field(default_factory=dict[str, str])
 
 
@@ -64,12 +64,12 @@ class KnownStages:
 
     @property
     def now(self) -> StageAvailability:
-        """The last known availability. If the head has been lost since, stages without a replica count as absent."""
+        """The last known availability. If the head has been lost since, stages without a replica count as down."""
         last = self._query.value
         if self._query.silent_seconds < HEAD_LOST_SECONDS:
             return last
-        lost = dict.fromkeys(last.empty, "none can start without the head")
-        return replace(last, absent={**last.absent, **lost}, missing=last.missing | last.empty)
+        lost = dict.fromkeys(last.without_replicas, "none can start without the head")
+        return replace(last, down={**last.down, **lost}, missing=last.missing | last.without_replicas)
 
     def handles(self, family: str) -> dict[str, DeploymentHandle]:
         """Return handles to a family's stages. Raises UnavailableError when it has never been deployed."""
@@ -93,23 +93,23 @@ class KnownStages:
         # A stage that has served and loads again is waited for: without calls, autoscaling could stop it before it is ready.
         usable = there & self._started
         return StageAvailability(
-            absent={
+            down={
                 stage_id: survey.why_unplaced(stage_id) or "it is not deployed, or fails to start" for stage_id in stage_ids.keys() - there
             },
             missing=frozenset(stage_ids.keys() - usable),
-            empty=frozenset(there - survey.replicas.keys()),
+            without_replicas=frozenset(there - survey.replicas.keys()),
             families=tuple(sorted({stage_ids[stage_id] for stage_id in usable})),
             is_draining=self._cluster.is_draining(),
-            spare={stage_id: _spare(stage_id, survey) for stage_id in (*stage_ids, f"{API}.{MODERATOR}")},
+            max_batch_calls={stage_id: _max_batch_calls(stage_id, survey) for stage_id in (*stage_ids, f"{API}.{MODERATOR}")},
             shared_apps=survey.shared_apps,
         )
 
 
-def _spare(stage_id: str, survey: Survey) -> int:
+def _max_batch_calls(stage_id: str, survey: Survey) -> int:
     """Return how many batch calls this dispatcher may send to a stage at once.
 
     Batch jobs may use half of each replica's `max_ongoing_requests`, divided among the dispatchers. The result is at least 1, so
     that a call can start a stage that has no replica.
     """
-    calls = survey.replicas.get(stage_id, 0) * max(survey.accepted.get(stage_id, 1) // 2, 1)
+    calls = survey.replicas.get(stage_id, 0) * max(survey.max_ongoing_requests.get(stage_id, 1) // 2, 1)
     return max(math.ceil(calls / survey.replicas.get(f"{API}.{DISPATCHER}", 1)), 1)

@@ -8,7 +8,7 @@ The dispatcher learns the fingerprints from three sources, because no single sou
 2. Each stage publishes its fingerprint in Ray's key-value store. During a rollout, old and new replicas overwrite
    each other's entry, so the entry may describe only some of the replicas.
 3. A stage refuses a call that was planned for other weights, and names its own fingerprint in the error. That fingerprint
-   overrides source 2 until the stage publishes something new, or for REFUSAL_SECONDS at most.
+   overrides source 2 until the stage publishes something new, or for REFUSAL_TTL_SECONDS at most.
 
 Only source 2 needs Ray's head. While the head is down, the entries that were read last are used.
 """
@@ -24,9 +24,9 @@ from deployments.head.cluster import RAY, Cluster
 from deployments.head.last_answer import CachedHeadQuery
 from deployments.messages.weights import StageWeights, WeightFingerprints
 
-FAMILY_SECONDS = 10.0  # how long the family's fingerprint (source 1) is cached
-PUBLISHED_SECONDS = 1.0  # how long the published fingerprints (source 2) are cached
-REFUSAL_SECONDS = 10.0  # how long the fingerprint from a refusal (source 3) is used
+FAMILY_TTL_SECONDS = 10.0  # how long the family's fingerprint (source 1) is cached
+PUBLISHED_TTL_SECONDS = 1.0  # how long the published fingerprints (source 2) are cached
+REFUSAL_TTL_SECONDS = 10.0  # how long the fingerprint from a refusal (source 3) is used
 LONG_AGO = float("-inf")  # a time that makes a cached value count as expired
 
 
@@ -53,10 +53,10 @@ class KnownWeights:
 
     async def fetch(self, handles: Mapping[str, DeploymentHandle]) -> WeightFingerprints:
         """Refresh the sources whose cached values have expired, and return the weights of all stages."""
-        if time.monotonic() - self._asked_at > FAMILY_SECONDS:
+        if time.monotonic() - self._asked_at > FAMILY_TTL_SECONDS:
             self._fingerprint = await handles[stage_to_ask(handles)].fingerprint.remote(self._family)
             self._asked_at = time.monotonic()
-        self.update(await self._head.get(max_age=PUBLISHED_SECONDS))
+        self.update(await self._head.get(max_age=PUBLISHED_TTL_SECONDS))
         return self.of_family(self._fingerprint)
 
     def forget(self) -> None:
@@ -80,5 +80,5 @@ class KnownWeights:
         """Return the weights of all stages, given the family's fingerprint. Entries published under another one are ignored."""
         now = time.monotonic()
         own = {stage: weights.fingerprint for stage, weights in self._published.items() if weights.family == fingerprint}
-        own |= {stage: refused for stage, (at, refused) in self._refused.items() if now - at <= REFUSAL_SECONDS}
+        own |= {stage: refused for stage, (at, refused) in self._refused.items() if now - at <= REFUSAL_TTL_SECONDS}
         return WeightFingerprints(fingerprint, {stage: each for stage, each in own.items() if each != fingerprint})

@@ -30,7 +30,7 @@ SWEEP_SECONDS = 30.0  # delete expired data, and fail jobs that no dispatcher ca
 DELIVERY_SECONDS = 1.0  # deliver webhooks
 REVOCATION_SECONDS = 10.0  # copy revocations of API keys between the database and the artifact store
 REVOCATION_RETRY_SECONDS = 600.0  # the pause after the store has refused to record a revocation
-CLEARING_SECONDS = 3600.0  # delete files that no database row refers to
+ORPHAN_CLEANUP_SECONDS = 3600.0  # delete files that no database row refers to
 PUBLISHING_SECONDS = 1.0  # publish the pending work for autoscaling; this is the minimum interval
 
 # To publish the pending work, a dispatcher reads the whole job queue, which is slow if the queue is long. So the interval
@@ -77,7 +77,7 @@ class Maintenance:
             (self._deliverer.deliver_due, DELIVERY_SECONDS),
             (self.fail_stranded, SWEEP_SECONDS),
             (self.synchronize_revocations, REVOCATION_SECONDS),
-            (self.clear, CLEARING_SECONDS),
+            (self.clear, ORPHAN_CLEANUP_SECONDS),
             (self.publish, PUBLISHING_SECONDS),
         )
 

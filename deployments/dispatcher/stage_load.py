@@ -40,7 +40,7 @@ class TimedStep:
     family: str
     stage: str
     sent_at: float
-    heard_at: float | None = None  # the time of its last report
+    last_report_at: float | None = None
     ended_at: float | None = None
     points: list[ProgressPoint] = field(default_factory=list[ProgressPoint])  # its progress over time
     receipt: StepReceipt | None = None  # its final timings, once it has ended
@@ -49,7 +49,7 @@ class TimedStep:
     def state(self) -> StepState:
         if self.ended_at is not None:
             return "done"
-        return "waiting" if self.heard_at is None else "running"
+        return "waiting" if self.last_report_at is None else "running"
 
     def add_point(self, at: float, worked: float) -> None:
         """Add a report. With the first report, also add the step's estimated start, `worked` seconds earlier."""
@@ -81,7 +81,7 @@ class TimedStep:
             return self.receipt["queued_seconds"]
         if self.points:
             return max(self.points[-1].at - self.sent_at - self.points[-1].worked, 0.0)
-        waited = (self.heard_at or self.ended_at or now) - self.sent_at
+        waited = (self.last_report_at or self.ended_at or now) - self.sent_at
         return waited if waited >= MIN_COUNTED_WAIT_SECONDS else None
 
 
@@ -108,9 +108,9 @@ class StepTimer:
         step = self._latest.get(name)
         if step is None or step.ended_at is not None:
             return
-        step.heard_at = self._clock()
+        step.last_report_at = self._clock()
         if worked > (step.points[-1].worked if step.points else 0.0):  # reports can overtake
-            step.add_point(step.heard_at, worked)
+            step.add_point(step.last_report_at, worked)
 
     def note_end(self, name: str) -> None:
         if (step := self._latest.get(name)) is not None and step.ended_at is None:

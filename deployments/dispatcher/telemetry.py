@@ -3,7 +3,7 @@
 import time
 from collections.abc import Iterable, Sequence
 
-from prometheus_client.metrics_core import Metric as Collected
+from prometheus_client.metrics_core import Metric as MetricFamily
 
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines import PIPELINES
@@ -40,7 +40,7 @@ class DispatcherTelemetry:
             # Each series is a pair of a metric and its labels.
             self._registry.create_series(each for each in series if each[0] is metric_table.JOBS_ENDED)
 
-    def figures(self) -> list[Collected]:
+    def figures(self) -> list[MetricFamily]:
         """Return the current values of all metrics, for a scrape."""
         return self._registry.collect(self._owner)
 

@@ -14,7 +14,7 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-ANSWER_SECONDS = 1.0  # callers wait for an answer until this long after the query was sent; then they use the last value
+MAX_WAIT_SECONDS = 1.0  # callers wait for an answer until this long after the query was sent; then they use the last value
 
 
 class CachedHeadQuery[T]:
@@ -36,7 +36,7 @@ class CachedHeadQuery[T]:
         """Return an answer that is at most `max_age` seconds old, or the last one if the head gives none in time."""
         if time.monotonic() - self._answered_at >= max_age:
             query = self.refresh()
-            seconds_left = self._query_sent_at + ANSWER_SECONDS - time.monotonic()
+            seconds_left = self._query_sent_at + MAX_WAIT_SECONDS - time.monotonic()
             await asyncio.wait([query], timeout=max(seconds_left, 0.0))
         return self.value
 
@@ -51,7 +51,7 @@ class CachedHeadQuery[T]:
     def silent_seconds(self) -> float:
         """The age of `value` while the head does not answer, otherwise 0."""
         is_running = self._query is not None and not self._query.done()
-        is_late = is_running and time.monotonic() - self._query_sent_at >= ANSWER_SECONDS
+        is_late = is_running and time.monotonic() - self._query_sent_at >= MAX_WAIT_SECONDS
         if not (is_late or self._is_failing):
             return 0.0
         return time.monotonic() - max(self._answered_at, self._created_at)

@@ -15,7 +15,7 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-ANSWER_SECONDS = 2.0  # timeout for one call to the receiver
+CALL_TIMEOUT_SECONDS = 2.0  # timeout for one call to the receiver
 PAUSE_SECONDS = 0.05  # pause after a call, so that a busy server batches many jobs into the next one
 
 
@@ -43,7 +43,7 @@ class JobNotifier:
             ids = self._unsent_ids
             self._unsent_ids = []
             try:
-                async with asyncio.timeout(ANSWER_SECONDS):
+                async with asyncio.timeout(CALL_TIMEOUT_SECONDS):
                     await self._call(ids)
             except (RayError, RayServeException, TimeoutError) as error:
                 log.info("a notice of %s was lost: %s", self._about, type(error).__name__)

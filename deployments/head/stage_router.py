@@ -32,11 +32,11 @@ from deployments.head.own_replica import replica_rank
 from deployments.scheduling.routing import Demand, Load, divide_replicas, routing_key
 
 MAX_PARALLEL_PROBES = 8  # how many of the most promising replicas are probed at the same time
-FRESH_SECONDS = 0.25  # a busy replica is not probed again if its last probe is more recent than this
-ANSWER_SECONDS = 1.0  # the timeout of a probe
+MIN_PROBE_INTERVAL_SECONDS = 0.25  # a busy replica is not probed again if its last probe is more recent than this
+PROBE_TIMEOUT_SECONDS = 1.0
 UNRESPONSIVE_SECONDS = 10.0  # how long a replica is avoided after it did not respond to a probe
-ARRIVAL_SECONDS = 5.0  # if a replica has neither accepted nor refused a call after this long, the call counts as cancelled
-YIELD_SECONDS = 0.05  # how long a call waits before it takes an idle replica that is assigned to another caller
+CONFIRM_TIMEOUT_SECONDS = 5.0  # if a replica has neither accepted nor refused a call after this long, the call counts as cancelled
+BORROW_DELAY_SECONDS = 0.05  # how long a call waits before it takes an idle replica that is assigned to another caller
 
 
 @dataclass(eq=False)
@@ -47,13 +47,13 @@ class _ReplicaState:
     load: Load = field(default_factory=Load)  # the caller's current estimate
     published: dict[str, Any] = field(default_factory=dict[str, Any])  # the replica's last published routing stats
     asked_at: float = -math.inf  # when the replica was last probed
-    silent_until: float = -math.inf  # after an unanswered probe, the replica is avoided until this time
+    unresponsive_until: float = -math.inf  # after an unanswered probe, the replica is avoided until this time
     # The times at which this caller sent the calls that the replica has not accepted or refused yet.
     unconfirmed: deque[float] = field(default_factory=deque[float])
 
     @property
-    def is_silent(self) -> bool:
-        return time.monotonic() < self.silent_until
+    def is_unresponsive(self) -> bool:
+        return time.monotonic() < self.unresponsive_until
 
     @property
     def is_full(self) -> bool:
@@ -61,7 +61,7 @@ class _ReplicaState:
 
     def count_unconfirmed(self) -> int:
         """Drop the unconfirmed calls that have expired, and count the rest."""
-        while self.unconfirmed and self.unconfirmed[0] < time.monotonic() - ARRIVAL_SECONDS:
+        while self.unconfirmed and self.unconfirmed[0] < time.monotonic() - CONFIRM_TIMEOUT_SECONDS:
             self.unconfirmed.popleft()
         return len(self.unconfirmed)
 
@@ -72,10 +72,10 @@ class _ReplicaState:
         """
         on_their_way = self.count_unconfirmed()
         try:
-            async with asyncio.timeout(ANSWER_SECONDS):
-                calls = await self.replica.get_queue_len(deadline_s=ANSWER_SECONDS)
+            async with asyncio.timeout(PROBE_TIMEOUT_SECONDS):
+                calls = await self.replica.get_queue_len(deadline_s=PROBE_TIMEOUT_SECONDS)
         except RayError, TimeoutError:
-            self.silent_until = time.monotonic() + UNRESPONSIVE_SECONDS
+            self.unresponsive_until = time.monotonic() + UNRESPONSIVE_SECONDS
         else:
             self.load = self.load.with_calls(calls + on_their_way, cost=cost)
         self.asked_at = time.monotonic()
@@ -113,7 +113,7 @@ class StageRouter(FIFOMixin, RequestRouter):
         if chosen is not None:
             return [[chosen]]
         # Serve waits longer for their answers, and forgets those that have died.
-        return [[known.replica for known in self.known.values() if known.is_silent][:MAX_PARALLEL_PROBES]]
+        return [[known.replica for known in self.known.values() if known.is_unresponsive][:MAX_PARALLEL_PROBES]]
 
     async def choose_for(self, demand: Demand, *, sent_at: float) -> RunningReplica | None:
         """Return the best replica that has a free slot, and count the call as its own."""
@@ -125,11 +125,11 @@ class StageRouter(FIFOMixin, RequestRouter):
             best, is_own = ranked[0]
             if best.load.calls:
                 likeliest = {known for known, _ in ranked[:MAX_PARALLEL_PROBES]}.union(forgotten)
-                doubtful = [known for known in likeliest - asked if known.asked_at < began_at - FRESH_SECONDS]
+                doubtful = [known for known in likeliest - asked if known.asked_at < began_at - MIN_PROBE_INTERVAL_SECONDS]
             else:
                 doubtful = [] if best in asked else [best]
                 if doubtful and not is_own:
-                    await asyncio.sleep(min(sent_at + YIELD_SECONDS - time.time(), YIELD_SECONDS))
+                    await asyncio.sleep(min(sent_at + BORROW_DELAY_SECONDS - time.time(), BORROW_DELAY_SECONDS))
             if not doubtful:
                 return None if best.is_full else self.assign(best, demand)
             await asyncio.gather(*(known.ask(cost=demand.cost) for known in doubtful))
@@ -137,7 +137,7 @@ class StageRouter(FIFOMixin, RequestRouter):
         return None
 
     def answering(self) -> set[_ReplicaState]:
-        return {known for name, known in self.known.items() if name in self.curr_replicas and not known.is_silent}
+        return {known for name, known in self.known.items() if name in self.curr_replicas and not known.is_unresponsive}
 
     def rank(self, demand: Demand) -> list[tuple[_ReplicaState, bool]]:
         """Return the replicas that answer, the best first, each with whether it is of this caller's share."""
@@ -160,7 +160,7 @@ class StageRouter(FIFOMixin, RequestRouter):
         super().on_new_queue_len_info(replica_id, num_ongoing_requests)
         if (known := self.known.get(replica_id)) is None:
             return
-        known.silent_until = -math.inf
+        known.unresponsive_until = -math.inf
         if known.unconfirmed:
             known.unconfirmed.pop()  # the newest, so that one which is never confirmed expires
         if num_ongoing_requests >= known.replica.max_ongoing_requests:

@@ -28,13 +28,12 @@ class Survey:
     under its `stage_id` too. Likewise, its family is listed among the applications.
 
     applications  Serve's status of each application, such as RUNNING
-    weakened      the applications that have lost replicas, but whose deployments all still serve
+    degraded      the applications that have lost replicas, but whose deployments all still serve
     replicas      the number of replicas that take calls, for each deployment that has any
     unplaced      for each deployment with replicas that Ray cannot schedule on a node: the reason
     serving       the deployments that have a replica, or are scaled to zero and start one for a call
     loading       the deployments that do not serve yet, but whose first replica is starting
     shared_apps   for each stage that runs in a shared process: the Serve application of that process
-    accepted      each deployment's `max_ongoing_requests`: how many calls one replica accepts
     """
 
     applications: Mapping[str, str] = field(default_factory=dict[str, str])
@@ -42,9 +41,9 @@ class Survey:
     unplaced: Mapping[str, str] = field(default_factory=dict[str, str])
     serving: frozenset[str] = frozenset()
     loading: frozenset[str] = frozenset()
-    weakened: frozenset[str] = frozenset()
+    degraded: frozenset[str] = frozenset()
     shared_apps: Mapping[str, str] = field(default_factory=dict[str, str])
-    accepted: Mapping[str, int] = field(default_factory=dict[str, int])
+    max_ongoing_requests: Mapping[str, int] = field(default_factory=dict[str, int])  # Serve's option, by deployment
 
     def deployment_of(self, stage_id: str) -> str:
         """Return the deployment that serves a FAMILY.STAGE."""
@@ -82,23 +81,23 @@ def build_survey(applications: Mapping[str, Any], nodes: Sequence[Mapping[str, A
     )
     serving = at_zero | replicas.keys()
     unhealthy = {name: app["deployments"] for name, app in applications.items() if app["status"] == "UNHEALTHY"}
-    weakened = {name for name, own in unhealthy.items() if all(f"{name}.{each}" in serving for each in own)}
+    degraded = {name for name, own in unhealthy.items() if all(f"{name}.{each}" in serving for each in own)}
     states = {name: getattr(app["status"], "value", app["status"]) for name, app in applications.items()}
     # A family gets the worst status among the applications that run its stages. `parts` pairs each name with such
     # an application, and is sorted so that the worst comes last and wins in the dict.
     parts = [(name, name) for name, state in states.items() if state != "DELETING"]
     parts += [(family_of(stage_id), host) for stage_id, host in shared_apps.items()]
-    parts.sort(key=lambda part: (states[part[1]] != "RUNNING", part[1] not in weakened))
+    parts.sort(key=lambda part: (states[part[1]] != "RUNNING", part[1] not in degraded))
     worst = {name: name for name in states} | dict(parts)
     return Survey(
-        weakened=frozenset(name for name, host in worst.items() if host in weakened),
+        degraded=frozenset(name for name, host in worst.items() if host in degraded),
         applications={name: states[host] for name, host in worst.items()},
         replicas=replicas,
         unplaced=reasons,
         serving=frozenset(serving),
         loading=frozenset(deployments.keys() - serving - failing - nodeless),
         shared_apps=shared_apps,
-        accepted={name: details["deployment_config"].get("max_ongoing_requests", 1) for name, details in deployments.items()},
+        max_ongoing_requests={name: details["deployment_config"].get("max_ongoing_requests", 1) for name, details in deployments.items()},
     )
 
 

@@ -32,7 +32,7 @@ from deployments.jobs.tables import batch_lines, batches, is_unfinished_batch, j
 from deployments.jobs.tenants import lock_tenant
 
 EXPIRED = "expired"  # the outcome of a batch that has passed its deadline
-AT_ONCE = 500  # lines that are read or deleted in one transaction
+LINES_PER_TRANSACTION = 500  # lines that are read or deleted in one transaction
 # The column `batch_lines.place` numbers a batch's lines in the order in which they have ended: 1, 2, 3, ...
 # It is null for an open line, and DEFERRED for a deferred line. A server of an older release, which knows no deferred
 # lines, treats such a line as neither open nor ended, and leaves it alone.
@@ -361,8 +361,8 @@ class BatchStore:
             return [DeferredLine(*row) for row in connection.execute(DUE, wanted)]
 
     def deferred_lines(self, id: str) -> list[PendingLine]:
-        """Return up to AT_ONCE deferred lines, due or not."""
-        some = select(*PENDING_LINE).where(_of_batch, _is_deferred).limit(AT_ONCE)
+        """Return up to LINES_PER_TRANSACTION deferred lines, due or not."""
+        some = select(*PENDING_LINE).where(_of_batch, _is_deferred).limit(LINES_PER_TRANSACTION)
         with self._database.read() as connection:
             return [PendingLine(*row) for row in connection.execute(some, {"of_batch": id})]
 
@@ -399,7 +399,7 @@ class BatchStore:
         """Yield the number, the job and the result of each line that has a row."""
         taken = select(batch_lines.c.number, batch_lines.c.job, batch_lines.c.result).where(batch_lines.c.batch == id)
         with self._database.read() as connection:
-            yield from connection.execute(taken.execution_options(yield_per=AT_ONCE))
+            yield from connection.execute(taken.execution_options(yield_per=LINES_PER_TRANSACTION))
 
     def replace_results(self, id: str, results: Sequence[Result]) -> None:
         """End lines with these results, also those that have ended, and drop their other texts."""
@@ -421,7 +421,7 @@ class BatchStore:
     def all_results(self, id: str) -> Iterator[Result]:
         """Yield the results of a settled batch in the order of its file."""
         after = 0
-        while results := self._results(id, batch_lines.c.number, after=after, limit=AT_ONCE):
+        while results := self._results(id, batch_lines.c.number, after=after, limit=LINES_PER_TRANSACTION):
             yield from results
             after = results[-1]["line"]
 
@@ -447,7 +447,9 @@ class BatchStore:
 
     def delete_lines(self, id: str) -> None:
         """Delete the lines of a batch that has ended."""
-        some = delete(batch_lines).where(_of_batch, batch_lines.c.number.in_(select(batch_lines.c.number).where(_of_batch).limit(AT_ONCE)))
+        some = delete(batch_lines).where(
+            _of_batch, batch_lines.c.number.in_(select(batch_lines.c.number).where(_of_batch).limit(LINES_PER_TRANSACTION))
+        )
         while True:
             with self._database.write(durable=False) as connection:
                 if not connection.execute(some, {"of_batch": id}).rowcount:

@@ -25,7 +25,7 @@ from deployments.jobs.selection import Selection, error_code, is_live
 from deployments.jobs.store import JobStore
 from deployments.jobs.tables import batches, is_failed, is_unfinished_batch, jobs
 
-AT_ONCE = 500  # jobs per page
+JOBS_PER_PAGE = 500
 
 Change = Callable[[Collection[str]], list[Job]]  # cancels or retries the jobs with these ids, and returns the changed jobs
 
@@ -41,7 +41,7 @@ class Outcome:
 class BulkChanges:
     """Cancels and retries the jobs of any tenant.
 
-    Several methods take `act`, the id of an entry in the audit log. They add the ids of what they change to that entry.
+    Several methods take an `audit_entry_id`. They add the ids of what they change to that entry of the audit log.
     """
 
     def __init__(self, database: Database, store: JobStore, batch_store: BatchStore) -> None:
@@ -62,31 +62,31 @@ class BulkChanges:
         with self._database.read() as connection:
             find_cursor(connection, jobs, tenant=None, id=after)
 
-    def cancel_batches(self, selection: Selection, act: str) -> list[str]:
+    def cancel_batches(self, selection: Selection, audit_entry_id: str) -> list[str]:
         """Cancel the selected batches, so that they create no more jobs. Return their ids."""
 
         def stop(batch_id: str) -> None:
             with self._database.write():
                 self._batches.stop(batch_id, CANCELLED)
-                self._log.record_changed_ids(act, [batch_id])
+                self._log.record_changed_ids(audit_entry_id, [batch_id])
 
         found = self._find_batches(selection)
         for batch_id in found:
             self._database.run_deletion(stop, batch_id)
         return found
 
-    def cancel(self, selection: Selection, after: str | None, act: str) -> Outcome:
-        return self._change_page(self._jobs.cancel_all, _cancellable(selection), after, act)
+    def cancel(self, selection: Selection, after: str | None, audit_entry_id: str) -> Outcome:
+        return self._change_page(self._jobs.cancel_all, _cancellable(selection), after, audit_entry_id)
 
-    def retry(self, selection: Selection, after: str | None, act: str) -> Outcome:
-        return self._change_page(self._jobs.requeue_ended, _retryable(selection), after, act)
+    def retry(self, selection: Selection, after: str | None, audit_entry_id: str) -> Outcome:
+        return self._change_page(self._jobs.requeue_ended, _retryable(selection), after, audit_entry_id)
 
     def _change_page(
         self,
         change: Change,
         which: ColumnElement[bool],
         after: str | None,
-        act: str,
+        audit_entry_id: str,
     ) -> Outcome:
         with self._database.read() as connection:
             rows, has_more = read_page(
@@ -95,7 +95,7 @@ class BulkChanges:
                 select(jobs.c.id, jobs.c.tenant).where(which),
                 tenant=None,
                 after=after,
-                limit=AT_ONCE,
+                limit=JOBS_PER_PAGE,
                 order="desc",
             )
         by_tenant = defaultdict[str, list[str]](list)
@@ -103,7 +103,7 @@ class BulkChanges:
             by_tenant[row.tenant].append(row.id)
         changed: list[Job] = []
         for ids in by_tenant.values():
-            changed += self._change_jobs(change, which, ids, act)
+            changed += self._change_jobs(change, which, ids, audit_entry_id)
         return Outcome(changed, rows[-1].id if has_more else None)
 
     def _change_jobs(
@@ -111,7 +111,7 @@ class BulkChanges:
         change: Change,
         which: ColumnElement[bool],
         ids: Sequence[str],
-        act: str,
+        audit_entry_id: str,
     ) -> list[Job]:
         """Change those of the jobs that still match.
 
@@ -122,7 +122,7 @@ class BulkChanges:
         def commit(locking: Select[str]) -> list[Job]:
             with self._database.write() as connection:
                 if done := change(connection.scalars(locking).all()):
-                    self._log.record_changed_ids(act, [job.id for job in done])
+                    self._log.record_changed_ids(audit_entry_id, [job.id for job in done])
                 return done
 
         matching = select(jobs.c.id).where(which)

@@ -65,7 +65,7 @@ from deployments.jobs.work import stage_search_text
 from deployments.scheduling.job_priority import JobClass
 from deployments.scheduling.queue import Candidate, ClassQueue, Slots, TenantState, TenantTurn
 
-AT_ONCE = 16  # max jobs that a dispatcher claims per poll
+MAX_CLAIMS_PER_POLL = 16
 # Clients are shown their jobs' positions in the queue. In a long queue, these positions are estimated from a sample.
 FRONT_JOBS = 1000  # this many jobs at the front are all read
 SAMPLE_STRIDE = 100  # behind them, one in this many jobs of each tenant is read
@@ -142,7 +142,7 @@ def read_queues(
         if row.length and not row.is_paused and (free := slots.get(job_class)):
             families = tuple(sorted(free))
             front = _front(job_class, families, missing, limits.max_running, connection.dialect.name)
-            lengths = {f"slots_{index}": min(free[family], AT_ONCE) for index, family in enumerate(families)}
+            lengths = {f"slots_{index}": min(free[family], MAX_CLAIMS_PER_POLL) for index, family in enumerate(families)}
             for tenant, weight, finish_tag, may_start, *job in connection.execute(front, lengths).all():
                 if tenant not in without:
                     candidates[TenantState(tenant, weight, finish_tag, may_start)].append(Candidate(*job))
@@ -226,7 +226,7 @@ def _overview() -> CompoundSelect[*tuple[Any, ...]]:
     def of(job_class: JobClass) -> Select[*tuple[Any, ...]]:
         queued = select(ONE).select_from(jobs).where(is_queued, IS_OF_CLASS[job_class])
         in_order = queued.order_by(jobs.c.tenant, jobs.c.family, *ORDER[job_class])  # the order of the class's index
-        front = in_order.limit(literal_column(str(AT_ONCE + 1))).subquery()
+        front = in_order.limit(literal_column(str(MAX_CLAIMS_PER_POLL + 1))).subquery()
         return select(
             literal_column(str(job_class.value)).label("job_class"),
             select(func.count()).select_from(front).label("length"),

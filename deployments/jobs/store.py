@@ -201,7 +201,7 @@ class JobStore:
             return Holds(bool(connection.scalar(IS_PAUSED)), frozenset(connection.scalars(PAUSED_TENANTS)))
 
     def poll_queue(
-        self, slots: Slots, missing: frozenset[str], without: Collection[str] = (), max_jobs: int = claiming.AT_ONCE
+        self, slots: Slots, missing: frozenset[str], without: Collection[str] = (), max_jobs: int = claiming.MAX_CLAIMS_PER_POLL
     ) -> QueuePoll:
         """Choose whose jobs get the free slots: none that needs a `missing` FAMILY.STAGE, and no tenant in `without`."""
         with self._database.read() as connection:

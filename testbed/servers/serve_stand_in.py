@@ -123,7 +123,7 @@ class ServeStandIn(Cluster):
             serving=frozenset(replicas),
             loading=frozenset(placed.keys() - replicas.keys()),
             shared_apps={key: SHARED_APP for key, each in deployments.items() if each.name == SHARED and key != f"{SHARED_APP}.{SHARED}"},
-            accepted={key: each.ongoing for key, each in deployments.items()},
+            max_ongoing_requests={key: each.ongoing for key, each in deployments.items()},
         )
 
     def is_draining(self) -> bool:

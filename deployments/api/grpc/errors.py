@@ -17,10 +17,9 @@ from aiprod_client.video_pb2 import Refusal
 from aiprod_components.errors import VideoFailedError
 from deployments.service.problems import Problem
 
-# Max characters of a status message. The constant's name follows gRPC's Python API, which calls that message `details`.
-# Clients accept 8 KiB of trailers (the metadata at the end of a response).
+# In characters. Clients accept 8 KiB of trailers (the metadata at the end of a response).
 # The trailers contain the message twice: as text, and in Base64 inside STATUS_TRAILER.
-MAX_DETAILS_LENGTH = 2700
+MAX_STATUS_MESSAGE_LENGTH = 2700
 STATUS_TRAILER = "grpc-status-details-bin"  # the trailer that carries the google.rpc details
 ERROR_DOMAIN = "aiprod"  # names this service in google.rpc.ErrorInfo
 MAX_NAME_LENGTH = 80  # in an error, a field's name and a request's id are cut to this many characters
@@ -62,7 +61,7 @@ def status_code_of(problem: Problem) -> StatusCode:
 
 
 def details_of(problem: Problem, *, request_id: str | None) -> str:
-    """Return the gRPC status message: the problem document as ASCII JSON, shortened to MAX_DETAILS_LENGTH.
+    """Return the gRPC status message: the problem document as ASCII JSON, shortened to MAX_STATUS_MESSAGE_LENGTH.
 
     The values that HTTP sends as headers, such as the request id, are added as fields.
     """
@@ -73,7 +72,7 @@ def details_of(problem: Problem, *, request_id: str | None) -> str:
     }
     given = {name: value for name, value in headers.items() if value is not None}
     text = json.dumps({**problem.document(), **given})
-    if len(text) + 2 * text.count("%") <= MAX_DETAILS_LENGTH:  # a % takes three characters on the wire
+    if len(text) + 2 * text.count("%") <= MAX_STATUS_MESSAGE_LENGTH:  # a % takes three characters on the wire
         return text
     half = problem.message[: len(problem.message) // 2]
     shorter = replace(problem, message=f"{half}…", param=_shorten(problem.param), hint=None, suggestion=None)
@@ -104,7 +103,7 @@ def refusal_of(problem: Problem) -> Refusal:
     return Refusal(
         status=problem.status,
         code=problem.code,
-        message=problem.message[:MAX_DETAILS_LENGTH],
+        message=problem.message[:MAX_STATUS_MESSAGE_LENGTH],
         param=_shorten(problem.param),
         retry_after=problem.retry_after,
     )

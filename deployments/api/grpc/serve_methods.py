@@ -31,8 +31,7 @@ from deployments.api.failed_requests import report_error
 from deployments.api.grpc.errors import STATUS_TRAILER, EndedJobError, status_code_of, status_of
 from deployments.api.grpc.health import HEALTH_RPCS
 from deployments.api.request_metrics import CountedRequest, measure_request
-from deployments.api.tracing import TRACED_RPCS as RPCS_TRACED
-from deployments.api.tracing import TRACEPARENT
+from deployments.api.tracing import TRACED_RPCS, TRACEPARENT
 from deployments.service.file_ranges import VIA_FRONT_KEY
 from deployments.service.problems import Problem, problem_of
 from deployments.telemetry.span_names import RPC_METHOD, RPC_STATUS, RPC_SYSTEM
@@ -119,7 +118,7 @@ def _answering(context: RayServegRPCContext, *, rpc: str) -> Iterator[CountedReq
     """Count and trace a call. An exception ends here, and becomes the status in the context."""
     with measure_request("grpc", method_of(rpc)) as counted:
         try:
-            with traced(context, rpc=rpc) if rpc in RPCS_TRACED else nullcontext():
+            with traced(context, rpc=rpc) if rpc in TRACED_RPCS else nullcontext():
                 try:
                     yield counted
                 except TaskCancelledError as error:  # the client has left while Serve read its stream

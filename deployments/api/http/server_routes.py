@@ -135,7 +135,7 @@ def _count_days(days: int | None, since: date | None, until: date | None) -> int
     return length
 
 
-def health_of(applications: dict[str, str], *, weakened: Container[str] = ()) -> dict[str, Any]:
-    """Return the body of `/readyz`, from Ray Serve's status of each application. Those that are `weakened` serve with fewer replicas."""
-    is_ready = all(status == "RUNNING" or name in weakened for name, status in applications.items())
+def health_of(applications: dict[str, str], *, degraded: Container[str] = ()) -> dict[str, Any]:
+    """Return the body of `/readyz`, from Ray Serve's status of each application. Those that are `degraded` serve with fewer replicas."""
+    is_ready = all(status == "RUNNING" or name in degraded for name, status in applications.items())
     return {"status": "ready" if is_ready else "starting", "applications": applications}

@@ -17,7 +17,16 @@ from sqlalchemy.exc import DBAPIError
 
 from aiprod_components.errors import ConfigError, DatabaseAwayError, DatabaseReplacedError, DatabaseUnavailableError, StorageFullError
 from deployments.disks import FULL_DISK_ADVICE
-from deployments.jobs.db.database_errors import REPLACED, first_line, is_away, is_dropped, is_full, is_outage, lacks_table, redact_values
+from deployments.jobs.db.database_errors import (
+    REPLACED,
+    first_line,
+    is_dropped,
+    is_full,
+    is_outage,
+    is_transient_open_error,
+    lacks_table,
+    redact_values,
+)
 from deployments.jobs.db.database_url import parse_url, show_url
 from deployments.jobs.db.pool import CONNECTIONS
 from deployments.jobs.db.postgresql_engine import make_postgresql_engine
@@ -252,7 +261,7 @@ def _opening(url: str) -> Iterator[Database]:
         except StorageFullError as error:
             raise ConfigError(f"the disk of the job database {shown} is full; free some space on it") from error
         except DBAPIError as error:
-            kind = DatabaseAwayError if is_away(error) else ConfigError
+            kind = DatabaseAwayError if is_transient_open_error(error) else ConfigError
             raise kind(f"the job database {shown} cannot be used: {first_line(error)}") from error
         undo.pop_all()
 

@@ -69,7 +69,7 @@ def is_outage(error: DBAPIError) -> bool:
     return error.statement is None and isinstance(error, OperationalError | InterfaceError)
 
 
-def is_away(error: DBAPIError) -> bool:
+def is_transient_open_error(error: DBAPIError) -> bool:
     """Return whether a failure to open the database is temporary, so that waiting helps. A wrong URL or password is not."""
     if isinstance(error.orig, sqlite3.Error):
         return sqlite_code(error.orig) in SQLITE_LOCKS

@@ -5,7 +5,7 @@ from typing import Annotated, Any, Literal, TypedDict
 from pydantic import BaseModel, Field
 
 from deployments.jobs.audit_log import Action, AuditEntry
-from deployments.jobs.bulk import AT_ONCE
+from deployments.jobs.bulk import JOBS_PER_PAGE
 from deployments.jobs.oversight import FailedJobs, TenantJobs
 from deployments.jobs.records import Hold, Job
 from deployments.scheduling.job_priority import JobClass
@@ -57,13 +57,13 @@ class ListFields(Filters, extra="ignore"):
 class BulkFields(Filters, strict=True):
     """Selects the jobs to cancel or retry: those that match all given fields."""
 
-    ids: Annotated[list[Id], Field(min_length=1, max_length=AT_ONCE)] | None = Field(
+    ids: Annotated[list[Id], Field(min_length=1, max_length=JOBS_PER_PAGE)] | None = Field(
         default=None,
         description="Jobs with these ids.",
     )
     all: bool = Field(default=False, description="Must be true if no filter is given.")
     dry_run: bool = Field(default=False, description="Find the jobs, and change nothing.")
-    confirmed: Annotated[list[Id], Field(min_length=1, max_length=AT_ONCE)] | None = Field(
+    confirmed: Annotated[list[Id], Field(min_length=1, max_length=JOBS_PER_PAGE)] | None = Field(
         default=None,
         description="Change only jobs and batches among these `ids` of a dry run, whatever else matches by now.",
     )

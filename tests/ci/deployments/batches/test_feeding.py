@@ -203,12 +203,14 @@ def test_an_idle_dispatcher_learns_of_batches_from_its_look_at_the_queue_alone(w
     ("replicas", "accepted", "dispatchers", "spare"), [(0, 4, 1, 1), (3, 1, 1, 3), (3, 4, 1, 6), (3, 4, 2, 3), (1, 5, 1, 2)]
 )
 def test_batches_get_half_of_the_calls_that_a_stage_accepts(replicas, accepted, dispatchers, spare):
-    survey = known_stages.Survey(replicas={"wan.denoiser": replicas, "api.dispatcher": dispatchers}, accepted={"wan.denoiser": accepted})
-    assert known_stages._spare("wan.denoiser", survey) == spare
+    survey = known_stages.Survey(
+        replicas={"wan.denoiser": replicas, "api.dispatcher": dispatchers}, max_ongoing_requests={"wan.denoiser": accepted}
+    )
+    assert known_stages._max_batch_calls("wan.denoiser", survey) == spare
 
 
 @pytest.mark.parametrize("replicas", [1, 3])
 def test_the_moderators_capacity_for_batches_follows_its_replicas(replicas):
-    survey = known_stages.Survey(replicas={"api.moderator": replicas}, accepted={"api.moderator": 64})
+    survey = known_stages.Survey(replicas={"api.moderator": replicas}, max_ongoing_requests={"api.moderator": 64})
     cluster = SimpleNamespace(survey=lambda: survey, is_draining=lambda: False)
-    assert asyncio.run(known_stages.KnownStages({}, cluster).get()).spare == {"api.moderator": 32 * replicas}
+    assert asyncio.run(known_stages.KnownStages({}, cluster).get()).max_batch_calls == {"api.moderator": 32 * replicas}

@@ -38,7 +38,7 @@ def say(server, command):
 def test_an_outages_jobs_are_retried_checked_again_and_billed(tmp_path, moderator, monkeypatch):
     moderator.on_text = lambda text: verdict(text, flagged="fight" in text)
     moderator.on_image = lambda item: verdict(item) if len(moderator.pictures) <= 1 else None
-    monkeypatch.setattr(bulk, "AT_ONCE", 1)
+    monkeypatch.setattr(bulk, "JOBS_PER_PAGE", 1)
     with whole_server(tmp_path, keys=True, moderation=moderator.settings()) as server:
         monkeypatch.setenv("AIPROD_API_KEY", server.api.key("ops", "operator"))
         lost = server.make({**SHORT, "input_reference": image_url(picture()), "user": "u1"})["id"]

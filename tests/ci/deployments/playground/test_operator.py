@@ -47,7 +47,7 @@ def visit(open_page, site, name, key, **window):
 
 @pytest.mark.slow
 def test_an_operator_retries_an_outages_jobs_cancels_a_tenants_and_pauses(open_page, site, monkeypatch):
-    monkeypatch.setattr(bulk, "AT_ONCE", 1)
+    monkeypatch.setattr(bulk, "JOBS_PER_PAGE", 1)
     page = visit(open_page, site, "Operator", site.secret)
     rows = page.get_by_role("region", name="Jobs", exact=True).locator("tbody tr")
     press(page, "List moderation_unavailable of miniature")

@@ -15,7 +15,7 @@ from aiprod_components.architectures import make_family
 from aiprod_components.families.stage_weights import with_weights
 from aiprod_components.local import LocalStages, run_plan
 from aiprod_components.pipelines import parse_request
-from deployments.dispatcher.known_weights import PUBLISHED_SECONDS
+from deployments.dispatcher.known_weights import PUBLISHED_TTL_SECONDS
 from tests.support.components.families.other_weights import perturbed
 from tests.support.deployments.faults.chaos import pids_of
 from tests.support.graph import THREADS, TIMEOUT, Graph, deployment_of
@@ -131,7 +131,7 @@ def test_other_weights_come_and_go_under_load_and_every_request_is_answered(grap
         upgrade(weights)
         wait_until(lambda is_new=is_new: (denoiser_of(graph)["weights"] != digest) is is_new)  # the first replica has changed
         wait_until(is_running)
-        time.sleep(PUBLISHED_SECONDS)
+        time.sleep(PUBLISHED_TTL_SECONDS)
         settled, expected = [*settled, load.one()], [*expected, "new" if is_new else "old"]
         settled[-1].result()
     answers = load.end()

@@ -12,7 +12,7 @@ from ray.serve.config import AutoscalingConfig, AutoscalingPolicy
 from deployments.autoscaling import WorkPolicy
 from deployments.autoscaling.board import the_board
 from deployments.autoscaling.division import Bid, divide
-from deployments.autoscaling.live_work import Group, LiveWorkReader
+from deployments.autoscaling.live_work import JobGroup, LiveWorkReader
 from deployments.config.autoscaling import POLICY
 
 START = 60
@@ -20,8 +20,8 @@ CONFIG = AutoscalingConfig(min_replicas=0, max_replicas=12, upscale_delay_s=0, d
 
 
 def bid(ready, seconds, **more):
-    usual = {"gpus": 1, "min_replicas": 1, "max_replicas": 100, "useful": 100 if seconds else 0}
-    return Bid(ready=ready, seconds=seconds, **usual | more)
+    usual = {"gpus": 1, "min_replicas": 1, "max_replicas": 100, "useful_replicas": 100 if seconds else 0}
+    return Bid(ready=ready, due_seconds=seconds, **usual | more)
 
 
 def divided(*bids):
@@ -36,7 +36,7 @@ DIVISIONS = {
     "for one that works as long as its start": ([bid(1, 180), bid(3, 0)], [2, 2]),
     "not between two that are about as busy": ([bid(10, 5000), bid(10, 4200)], [10, 10]),
     "to a needed stage, however little it has": ([bid(0, 1), bid(4, 1e6)], [1, 3]),
-    "not beyond what the jobs can use": ([bid(1, 1e6, useful=2), bid(5, 0)], [2, 4]),
+    "not beyond what the jobs can use": ([bid(1, 1e6, useful_replicas=2), bid(5, 0)], [2, 4]),
     "not beyond max_replicas": ([bid(1, 1e6, max_replicas=3), bid(5, 0)], [3, 3]),
     "from several givers to ranks": ([bid(1, 1e6, gpus=2), bid(2, 0), bid(2, 0)], [2, 1, 1]),
     "from the giver that misses it least": ([bid(0, 1), bid(3, 100), bid(2, 10)], [1, 3, 1]),
@@ -57,7 +57,7 @@ BIDS = st.builds(
     gpus=st.sampled_from([1, 2, 4]),
     min_replicas=st.integers(0, 1),
     max_replicas=st.integers(1, 12),
-    useful=st.integers(0, 12),
+    useful_replicas=st.integers(0, 12),
 )
 
 
@@ -133,7 +133,7 @@ def serve(monkeypatch):
 
 
 def jobs(count, horizon=0.0):
-    return (Group(count, {"stages": 40.0 * count}, horizon),)
+    return (JobGroup(count, {"stages": 40.0 * count}, horizon),)
 
 
 def test_the_gpus_follow_the_traffic(serve):
@@ -195,7 +195,7 @@ def test_a_needed_stage_whose_nodes_are_lost_gets_a_gpu_of_the_others(serve):
 def test_a_shared_pool_gets_no_more_replicas_than_the_models_can_feed(serve):
     serve.policies["pool"] = _apply_app_level_autoscaling_config(WorkPolicy())
     serve.targets["pool"] = serve.ready["pool"] = serve.calls["pool"] = 0
-    fed = tuple(Group(100, {f"{name}.stages": 4000.0, "stages": 1000.0}) for name in "ab")
+    fed = tuple(JobGroup(100, {f"{name}.stages": 4000.0, "stages": 1000.0}) for name in "ab")
     serve.work = {"a": jobs(100), "b": jobs(100), "pool": fed}
     assert serve.run(15) == {"a": 4, "b": 4, "pool": 2}
 

@@ -9,7 +9,7 @@ from ray.serve._private.common import DeploymentID
 from ray.serve.autoscaling_policy import _apply_app_level_autoscaling_config
 from ray.serve.config import AutoscalingConfig, AutoscalingPolicy
 
-from deployments.autoscaling.live_work import Group, LiveWorkReader, from_text, to_text
+from deployments.autoscaling.live_work import JobGroup, LiveWorkReader, from_text, to_text
 from deployments.autoscaling.policy import Stage, WorkPolicy, faded, needs_of, replicas_for
 from deployments.config.autoscaling import POLICY
 
@@ -20,7 +20,7 @@ EACH = {"text_encoder": 0.5, "denoiser": 16.0, "refiner": 8.0, "vae_decoder": 4.
 def jobs(count, *, at="text_encoder"):
     """Make a group of jobs that are at a stage, and still have to go through those after it."""
     left = STAGES[STAGES.index(at) :]
-    return Group(count, {stage: count * EACH[stage] for stage in left})
+    return JobGroup(count, {stage: count * EACH[stage] for stage in left})
 
 
 def wanted(work, *, now=0, most=100, least=0, held=0.0):
@@ -36,7 +36,7 @@ def test_stages_are_scaled_in_the_ratio_of_their_work():
 def test_a_stage_that_is_starved_by_a_slow_one_keeps_its_replicas():
     before = wanted((jobs(16, at="denoiser"),), now=4)
     assert before["refiner"] == 4
-    stuck = tuple(Group(16, {**jobs(16, at="denoiser").seconds, "denoiser": left}) for left in (200.0, 100.0, 3.0))
+    stuck = tuple(JobGroup(16, {**jobs(16, at="denoiser").seconds, "denoiser": left}) for left in (200.0, 100.0, 3.0))
     assert [wanted((each,), now=4)["refiner"] for each in stuck] == [4, 4, 4]
 
 
@@ -62,7 +62,7 @@ def test_replicas_stay_within_their_limits():
 
 
 def test_a_stage_never_has_more_replicas_than_jobs():
-    long = Group(1, {"denoiser": 600.0, "vae_decoder": 100.0})
+    long = JobGroup(1, {"denoiser": 600.0, "vae_decoder": 100.0})
     assert wanted((long,)) == {"text_encoder": 0, "denoiser": 1, "refiner": 0, "vae_decoder": 1}
 
 
@@ -78,14 +78,14 @@ def test_one_queued_job_starts_every_stage_that_it_will_need():
 def test_small_changes_of_the_need_change_no_replicas():
     counts, replicas = [], 4
     for denoising in (126.0, 129.0, 127.0, 130.0, 126.5):
-        replicas = wanted((Group(50, {"denoiser": denoising}),), now=replicas)["denoiser"]
+        replicas = wanted((JobGroup(50, {"denoiser": denoising}),), now=replicas)["denoiser"]
         counts.append(replicas)
     assert counts == [4] * 5
 
 
 @pytest.mark.parametrize(("now", "need", "expected"), [(4, 4.2, 5), (5, 4.05, 5), (5, 3.95, 4)])
 def test_a_replica_starts_for_over_a_tenth_of_its_time_and_stops_without_work(now, need, expected):
-    assert wanted((Group(50, {"denoiser": 32 * need}),), now=now)["denoiser"] == expected
+    assert wanted((JobGroup(50, {"denoiser": 32 * need}),), now=now)["denoiser"] == expected
 
 
 @pytest.mark.parametrize(("horizon", "expected"), [(1, 8), (128, 2)])

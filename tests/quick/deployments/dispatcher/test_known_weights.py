@@ -43,5 +43,5 @@ def test_a_refusal_counts_until_the_stage_publishes_again_or_for_a_while(monkeyp
     known.update(published("new", at=1.0))  # another replica has changed
     assert known.of_family("family").of("denoiser") == "new"
     known.note_refusal(refusal("old"))
-    monkeypatch.setattr(module, "REFUSAL_SECONDS", -1.0)
+    monkeypatch.setattr(module, "REFUSAL_TTL_SECONDS", -1.0)
     assert known.of_family("family").of("denoiser") == "new"

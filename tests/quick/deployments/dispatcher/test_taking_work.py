@@ -20,7 +20,7 @@ def _impatient(monkeypatch):
     for pause in ("RETRY_SECONDS", "POLL_SECONDS", "SURVEY_SECONDS", "MISSING_STAGE_SURVEY_SECONDS"):
         monkeypatch.setattr(module, pause, 0.02)
     monkeypatch.setattr(retry_rules, "WAIT_SECONDS", 0.0)
-    monkeypatch.setattr(last_answer, "ANSWER_SECONDS", 0.05)
+    monkeypatch.setattr(last_answer, "MAX_WAIT_SECONDS", 0.05)
 
 
 @pytest.fixture
@@ -74,7 +74,7 @@ def test_a_stage_that_loads_holds_back_claims_only_until_it_has_served_once(monk
 
         async def look():
             stages = await known.get()
-            return "miniature.denoiser" in stages.missing, "miniature.denoiser" in stages.absent
+            return "miniature.denoiser" in stages.missing, "miniature.denoiser" in stages.down
 
         return asyncio.run(look())
 
@@ -93,7 +93,7 @@ def test_without_the_head_a_stage_that_is_scaled_to_zero_is_absent(monkeypatch):
 
     async def look():
         await known.get()
-        return {"miniature.denoiser", "miniature.reward"} & known.now.missing & known.now.absent.keys()
+        return {"miniature.denoiser", "miniature.reward"} & known.now.missing & known.now.down.keys()
 
     assert [asyncio.run(look()) for _ in range(2)] == [set(), {"miniature.reward"}]
 
@@ -124,7 +124,7 @@ def test_a_draining_dispatcher_finishes_its_job_and_claims_no_other(args, monkey
 
 
 def test_jobs_are_planned_and_completed_while_the_head_does_not_answer(args, monkeypatch):
-    monkeypatch.setattr(known_weights, "PUBLISHED_SECONDS", 0.0)
+    monkeypatch.setattr(known_weights, "PUBLISHED_TTL_SECONDS", 0.0)
     stages = Stages()
 
     async def run():

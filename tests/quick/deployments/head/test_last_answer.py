@@ -11,7 +11,7 @@ from deployments.head.last_answer import CachedHeadQuery
 
 
 def test_callers_who_ask_together_share_one_question(monkeypatch):
-    monkeypatch.setattr(last_answer, "ANSWER_SECONDS", 60)
+    monkeypatch.setattr(last_answer, "MAX_WAIT_SECONDS", 60)
     asked = []
 
     async def run():
@@ -26,7 +26,7 @@ def test_callers_who_ask_together_share_one_question(monkeypatch):
 
 
 def test_a_head_that_hangs_or_fails_leaves_the_last_answer_until_it_is_back(monkeypatch):
-    monkeypatch.setattr(last_answer, "ANSWER_SECONDS", 0.01)
+    monkeypatch.setattr(last_answer, "MAX_WAIT_SECONDS", 0.01)
     is_back = threading.Event()
 
     def answers():

@@ -200,7 +200,7 @@ def test_operators_who_retry_at_once_retry_each_job_once(site):
 
 
 def test_a_pass_ends_although_its_jobs_fail_again(site, monkeypatch):
-    monkeypatch.setattr(bulk, "AT_ONCE", 1)
+    monkeypatch.setattr(bulk, "JOBS_PER_PAGE", 1)
     older = site.failed()
     newer = site.failed()
     first = site.act("retry", all=True)

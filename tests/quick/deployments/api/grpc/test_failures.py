@@ -14,7 +14,7 @@ from aiprod_client.errors import AiprodClientError
 from aiprod_client.grpc_client import GrpcClient, ask_for
 from aiprod_client.video_pb2 import CreateVideoRequest, Video
 from aiprod_components.errors import AiprodError, BusyError, CheckpointError, InvalidRequestError, RateLimitedError
-from deployments.api.grpc.errors import MAX_DETAILS_LENGTH
+from deployments.api.grpc.errors import MAX_STATUS_MESSAGE_LENGTH
 from deployments.api.grpc.serve_methods import RPCS
 from deployments.api.grpc.servicer import is_local
 from deployments.failures import Failure, failure_of, is_transient
@@ -122,7 +122,7 @@ def test_a_long_reason_is_cut_so_that_the_document_stays_one(fail_with: FailWith
     fail_with(InvalidRequestError(character * 20_000, field=character * 5_000))
     answer = failed(target, "GetVideo")
     on_the_wire = len(answer.details) + 2 * answer.details.count("%")
-    assert answer.code == "INVALID_ARGUMENT" and on_the_wire <= MAX_DETAILS_LENGTH and answer.details.isascii()
+    assert answer.code == "INVALID_ARGUMENT" and on_the_wire <= MAX_STATUS_MESSAGE_LENGTH and answer.details.isascii()
     assert json.loads(answer.details)["detail"].startswith(character * 20)
 
 
