@@ -10,7 +10,7 @@ from functools import cached_property
 
 from aiprod.capacity.timing.measured_gpu import MeasuredGPU, Precision, is_report, read_report
 from aiprod.capacity.timing.speeds import COPY_BYTES_PER_SECOND, DEFAULT_BACKEND, Generation, Speeds, speeds_of_sheet
-from aiprod_components.devices.vae_memory import ALLOCATOR_OVERHEAD, CUDA_CONTEXT_GB, exchange_bytes
+from aiprod_components.devices.vae_memory import ALLOCATOR_OVERHEAD, CUDA_CONTEXT_GB, nccl_buffer_bytes
 from aiprod_components.errors import InvalidRequestError
 
 
@@ -61,7 +61,7 @@ class GPUKind:
 
     def exchange_bytes(self, group_sizes: Iterable[int]) -> float:
         """Return the bytes of NCCL's buffers on a rank that computes in groups of these sizes."""
-        return sum(exchange_bytes(size, has_nvlink=self.nvlink is not None) for size in group_sizes)
+        return sum(nccl_buffer_bytes(size, has_nvlink=self.nvlink is not None) for size in group_sizes)
 
     @cached_property
     def speeds(self) -> Speeds | None:

@@ -14,7 +14,10 @@ if TYPE_CHECKING:  # so that planning does not load torch
 
 @dataclass(frozen=True)
 class Images:
-    """The input media of a request: the first and the last frame, and reference images, videos and audio."""
+    """The input media of a request: the first and the last frame, and reference images, videos and audio.
+
+    The class's name says only "images", but cannot change: it is hashed into the identities of results.
+    """
 
     video: VideoShape  # the shape of the video to generate
     first: InputImage | Input[Video] | None = None  # an uploaded image, or the result of an earlier step

@@ -37,7 +37,7 @@ def is_out_of_memory(error: BaseException | None) -> bool:
     return _matches_error_or_cause(ANY_PATTERN, error)
 
 
-def has_allocator_refused(error: BaseException | None) -> bool:
+def is_allocator_out_of_memory(error: BaseException | None) -> bool:
     """Return whether the device's allocator ran out of memory. In that case the failed operation has not started."""
     return _matches_error_or_cause(ALLOCATOR_PATTERN, error)
 

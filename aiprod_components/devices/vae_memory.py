@@ -30,7 +30,7 @@ class MemoryBudget:
     limit: float
 
 
-def exchange_bytes(ranks: int, *, has_nvlink: bool = True) -> float:
+def nccl_buffer_bytes(ranks: int, *, has_nvlink: bool = True) -> float:
     """Return the GPU memory that NCCL takes on each rank to communicate with the others, outside of PyTorch's allocator."""
     channels = 32 if has_nvlink else 2
     return (ranks - 1) * channels * CHANNEL_BYTES

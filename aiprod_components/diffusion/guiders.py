@@ -24,7 +24,12 @@ class GuidedEstimate:
 
 
 def combine(
-    guidance: Guidance, denoised: Mapping[Pass, Tensor], *, momentum: Tensor | None, free: Tensor | None = None, sigma: Tensor | None = None
+    guidance: Guidance,
+    denoised: Mapping[Pass, Tensor],
+    *,
+    momentum: Tensor | None,
+    is_generated: Tensor | None = None,
+    sigma: Tensor | None = None,
 ) -> GuidedEstimate:
     """Move the conditional estimate away from the other passes' estimates, separately for each sample of the batch.
 
@@ -33,7 +38,7 @@ def combine(
 
     `momentum` comes from the previous step's `GuidedEstimate`. Only a plugin's guider reads the noise level `sigma`.
 
-    `free` marks the positions that are being generated (None: all). Only those positions count in norms and standard
+    `is_generated` marks the positions that are being generated (None: all). Only those positions count in norms and standard
     deviations. So frames that are given, and for which all passes agree, do not change how the other frames are guided.
 
     See classifier-free guidance (Ho & Salimans 2022), spatiotemporal skip guidance (Hyung et al. 2024), and guidance
@@ -42,7 +47,7 @@ def combine(
     conditional = denoised["conditional"]
     if len(denoised) == 1:
         return GuidedEstimate(conditional, momentum)
-    mask = None if free is None else free.to(conditional.dtype).expand_as(conditional)
+    mask = None if is_generated is None else is_generated.to(conditional.dtype).expand_as(conditional)
     result = conditional
     if "unconditional" in denoised and guidance.guider is not None:
         result = run_guider(guidance.guider, conditional, denoised["unconditional"], scale=guidance.scale, sigma=sigma)

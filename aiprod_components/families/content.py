@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from pathlib import Path
 
-from aiprod_components.families.fingerprint import sample_of_file
+from aiprod_components.families.fingerprint import sampled_digest
 from aiprod_components.files.digests import digests_of_files
 
 
@@ -27,4 +27,4 @@ class NetworkContent:
         if is_exact:  # a spot check could miss a small change, such as one new row in an embedding table
             digests = digests_of_files([file for pair in pairs for file in pair])
             return digests[::2] == digests[1::2]  # the digests alternate between the two networks
-        return all(sample_of_file(mine) == sample_of_file(theirs) for mine, theirs in pairs)
+        return all(sampled_digest(mine) == sampled_digest(theirs) for mine, theirs in pairs)

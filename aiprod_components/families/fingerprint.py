@@ -24,7 +24,7 @@ CODE_FOLDER = Path(__file__).parents[1]  # the folder of the package `aiprod_com
 NOT_EXECUTED_BY_STAGES = ("miniature", "pipelines")
 # The packages whose versions can change a result.
 PACKAGES = ("torch", "numpy", "transformers", "tokenizers", "av", "pillow", "diffusers", "ftfy")
-# The fingerprint hashes whole files. For other uses, this module also has a cheaper hash, `sample_of_file`.
+# The fingerprint hashes whole files. For other uses, this module also has a cheaper hash, `sampled_digest`.
 # That function reads a file of up to MAX_UNSAMPLED_BYTES whole. From a larger file it reads blocks of SAMPLE_BYTES,
 # which are at most MAX_STRIDE_BYTES apart.
 MAX_UNSAMPLED_BYTES = 16 << 20
@@ -35,11 +35,11 @@ READER_THREADS = 16  # threads that read the sampled blocks of a file
 NamedFiles = Iterable[tuple[str, Path]]  # pairs of a name that is equal on all machines, and the local path
 
 
-def fingerprint_of(tables: dict[str, Any], files: NamedFiles) -> str:
-    """Hash `tables` (a family's settings, as JSON data), the full content of its files, our code and the package versions."""
+def fingerprint_of(settings: dict[str, Any], files: NamedFiles) -> str:
+    """Hash a family's `settings` (JSON data), the full content of its files, our code and the package versions."""
     versions = {package: _version_of(package) for package in PACKAGES}
     contents = sorted(hash_files(files).items())
-    as_json = json.dumps([tables, versions, digest_of_code(CODE_FOLDER), contents], sort_keys=True)
+    as_json = json.dumps([settings, versions, digest_of_code(CODE_FOLDER), contents], sort_keys=True)
     return hashlib.sha256(as_json.encode()).hexdigest()
 
 
@@ -79,7 +79,7 @@ def files_of_package(name: str) -> NamedFiles:
     return [("code", Path(found.origin))] if found.origin and is_file(Path(found.origin)) else []
 
 
-def sample_of_file(file: Path) -> str:
+def sampled_digest(file: Path) -> str:
     """Hash a file of up to 16 MiB whole, and a larger one by samples. This tells files apart cheaply, but must not
     identify a result.
 

@@ -113,7 +113,7 @@ TABLES = TypeAdapter(tuple[Magnitudes, ...])
 def read_tables(file: Path) -> tuple[Magnitudes, ...]:
     """Read a JSON list of tables. Raises ConfigError naming the file and the invalid value."""
     try:
-        return TABLES.validate_python(read_json(file, refuse=ConfigError))
+        return TABLES.validate_python(read_json(file, error_type=ConfigError))
     except ValidationError as error:
         first_error = error.errors()[0]
         location = ".".join(map(str, first_error["loc"])) or "its content"

@@ -48,14 +48,14 @@ class TrainedNetwork(Protocol):
         prompts: Sequence[PromptEmbeds],
         video: VideoShape,
         reference: Float[Tensor, "B C T h w"] | None,
-        sound: Float[Tensor, "B L C"] | None = None,
+        noisy_audio: Float[Tensor, "B L C"] | None = None,
         extra_inputs: Mapping[str, Tensor] = NO_EXTRA_INPUTS,
     ) -> Float[Tensor, "B N C"]:
         """Return the predicted velocity of each token of the latents `noisy`. N is the number of tokens.
 
         - `levels`: the noise level at each position of `noisy`.
         - `reference`: the clean latents of a reference video, for which nothing is predicted.
-        - `sound`: L noisy audio tokens for each clip. The audio has the highest noise level that `levels` has for
+        - `noisy_audio`: L noisy audio tokens for each clip. The audio has the highest noise level that `levels` has for
           the clip. In the result, the audio tokens come after the video tokens.
         - `extra_inputs`: the other tensors of the encoded clips, such as image embeddings (see `Codec` below).
         """

@@ -1,6 +1,6 @@
 """Read the YAML and JSON files that people write, such as configs and training recipes.
 
-Each error is one line with the file, the line number, the problem and the fix. The functions' parameter `refuse` is the
+Each error is one line with the file, the line number, the problem and the fix. The functions' parameter `error_type` is the
 class of the exception that they raise.
 """
 
@@ -36,14 +36,14 @@ YAML_ADVICE = {
 }
 
 
-def read_json(path: str | Path, *, refuse: ErrorType = InvalidRequestError) -> Any:
+def read_json(path: str | Path, *, error_type: ErrorType = InvalidRequestError) -> Any:
     """Return the content of a JSON file."""
-    text = _read_nonempty(path, refuse)
+    text = _read_nonempty(path, error_type)
     try:
         return json.loads(text)
     except json.JSONDecodeError as error:
         advice = _advice(text, error.lineno, "correct it there")
-        raise refuse(f"{path}: line {error.lineno} is not JSON: {error.msg}; {advice}", field=str(path)) from error
+        raise error_type(f"{path}: line {error.lineno} is not JSON: {error.msg}; {advice}", field=str(path)) from error
 
 
 class RepeatedKeyError(yaml.YAMLError):
@@ -112,30 +112,30 @@ def _children(node: yaml.Node, part: str) -> Iterator[tuple[int, yaml.Node]]:
                 yield from _children(value, part)
 
 
-def read_yaml(path: str | Path, *, refuse: ErrorType = InvalidRequestError) -> YamlFile:
+def read_yaml(path: str | Path, *, error_type: ErrorType = InvalidRequestError) -> YamlFile:
     """Return the content of a YAML file, which has one document."""
-    text = NO_BREAK_SPACES.sub(lambda found: re.sub("[^-]", " ", found[0]), _read_nonempty(path, refuse))
+    text = NO_BREAK_SPACES.sub(lambda found: re.sub("[^-]", " ", found[0]), _read_nonempty(path, error_type))
     try:
         try:
             content, node = _parse(text, YamlLoader)
         except RepeatedKeyError as error:
-            raise refuse(f"{path}: {error}", field=str(path)) from error
+            raise error_type(f"{path}: {error}", field=str(path)) from error
         except yaml.YAMLError, ValueError:
             content, node = _parse(text, yaml.SafeLoader)  # the slower loader has better error messages
         if node is None:
-            raise refuse(f"{path} is empty but for comments; write its keys", field=str(path))
+            raise error_type(f"{path} is empty but for comments; write its keys", field=str(path))
         return YamlFile(str(path), content, node)
     except yaml.reader.ReaderError as error:
         line = text[: error.position].count("\n") + 1
-        raise refuse(f"{path}: line {line} has the character {chr(int(error.character))!r}; remove it", field=str(path)) from error
+        raise error_type(f"{path}: line {line} has the character {chr(int(error.character))!r}; remove it", field=str(path)) from error
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
         line = mark.line + 1 if mark else 1
         problem = " ".join(str(error.problem or error.context).split())
         advice = next((advice for words, advice in YAML_ADVICE.items() if words in str(error)), "correct it there")
-        raise refuse(f"{path}: line {line} is not YAML: {problem}; {_advice(text, line, advice)}", field=str(path)) from error
+        raise error_type(f"{path}: line {line} is not YAML: {problem}; {_advice(text, line, advice)}", field=str(path)) from error
     except ValueError as error:  # a date such as 2026-02-30
-        raise refuse(f"{path} is not YAML: {error}; put such values in quotes", field=str(path)) from error
+        raise error_type(f"{path} is not YAML: {error}; put such values in quotes", field=str(path)) from error
 
 
 def _parse(text: str, loader_type: Any) -> tuple[Any, yaml.Node | None]:
@@ -147,10 +147,10 @@ def _parse(text: str, loader_type: Any) -> tuple[Any, yaml.Node | None]:
         loader.dispose()
 
 
-def _read_nonempty(path: str | Path, refuse: ErrorType) -> str:
-    text = read_text(path, refuse=refuse)
+def _read_nonempty(path: str | Path, error_type: ErrorType) -> str:
+    text = read_text(path, error_type=error_type)
     if not text.strip():
-        raise refuse(f"{path} is empty; write its keys, or copy an example", field=str(path))
+        raise error_type(f"{path} is empty; write its keys, or copy an example", field=str(path))
     return text
 
 

@@ -20,16 +20,16 @@ BINARY_FORMATS = {b"PK\3\4": "a spreadsheet or an archive", b"\xd0\xcf\x11\xe0":
 SAVE_AS_UTF8 = "save it as UTF-8"
 
 
-def read_text(path: str | Path, *, refuse: ErrorType = InvalidRequestError) -> str:
+def read_text(path: str | Path, *, error_type: ErrorType = InvalidRequestError) -> str:
     """Return the text of a file whose encoding the user cannot choose, such as a config.
 
-    `refuse` is the type of the error that is raised if the file cannot be read or decoded.
+    `error_type` is the type of the error that is raised if the file cannot be read or decoded.
     """
-    data = _read_bytes(path, refuse)
+    data = _read_bytes(path, error_type)
     try:
         return _decode(data, marked_encoding(data) or "utf-8")
     except UnicodeDecodeError as error:
-        raise refuse(f"{path}: {_describe(error)}; {SAVE_AS_UTF8}", field=str(path)) from error
+        raise error_type(f"{path}: {_describe(error)}; {SAVE_AS_UTF8}", field=str(path)) from error
 
 
 def read_user_text(path: str | Path, *, encoding: str | None) -> str:
@@ -81,11 +81,11 @@ def bare_name(name: str) -> str:
     return re.sub(r"[\W_]+", "", name).casefold()
 
 
-def _read_bytes(path: str | Path, refuse: ErrorType) -> bytes:
+def _read_bytes(path: str | Path, error_type: ErrorType) -> bytes:
     try:
         return Path(path).read_bytes()
     except OSError as error:
-        raise refuse(f"{path} cannot be read: {error.strerror}; name a text file", field=str(path)) from error
+        raise error_type(f"{path} cannot be read: {error.strerror}; name a text file", field=str(path)) from error
 
 
 def _decode(data: bytes, encoding: str) -> str:

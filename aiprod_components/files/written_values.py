@@ -1,6 +1,6 @@
 """Validate handwritten files, such as training recipes, against pydantic models.
 
-Small mistakes ("slips") are corrected if their meaning is clear. Keys and choices may differ in letter case, spaces
+Typos are corrected if their meaning is clear. Keys and choices may differ in letter case, spaces
 and hyphens. Numbers may be in quotes, or have a decimal comma.
 """
 
@@ -37,18 +37,18 @@ def read_model[M: BaseModel](path: str | Path, model: type[M]) -> M:
     return validate_file(read_yaml(path), model)
 
 
-def validate_file[M: BaseModel](file: YamlFile, model: type[M], *, refuse: ErrorType = InvalidRequestError) -> M:
-    """Validate a file's content against `model`, after correcting slips. `refuse` is the exception class to raise."""
+def validate_file[M: BaseModel](file: YamlFile, model: type[M], *, error_type: ErrorType = InvalidRequestError) -> M:
+    """Validate a file's content against `model`, after correcting typos. `error_type` is the exception class to raise."""
     if not isinstance(file.content, Mapping):
-        raise refuse(f"{file.path} must have the fields {', '.join(model.model_fields)}, got {shown(file.content)}", field=file.path)
-    if errors := correct_slips(file.content, model):
+        raise error_type(f"{file.path} must have the fields {', '.join(model.model_fields)}, got {shown(file.content)}", field=file.path)
+    if errors := correct_typos(file.content, model):
         field, message = describe_validation_error(file.content, errors[0], model)
-        raise refuse(f"{file.path}: line {file.line_of(errors[0]['loc'])}: {message}", field=field)
+        raise error_type(f"{file.path}: line {file.line_of(errors[0]['loc'])}: {message}", field=field)
     return model.model_validate(file.content)
 
 
-def correct_slips(content: Any, model: type[BaseModel], *, strict: bool = False) -> list[ErrorDetails]:
-    """Correct unambiguous slips in place, and return the errors that remain."""
+def correct_typos(content: Any, model: type[BaseModel], *, strict: bool = False) -> list[ErrorDetails]:
+    """Correct unambiguous typos in place, and return the errors that remain."""
     while True:
         try:
             model.model_validate(content, strict=strict)

@@ -18,24 +18,24 @@ from aiprod_components.kernels.attention_backends import ATTENTIONS, NATIVE
 
 # Up to this many keys, two plain matmuls are faster on a CPU than PyTorch's fused kernel. At 144 keys in BF16, they win by a quarter.
 MAX_MATMUL_KEYS = 1024
-PACKAGES = tuple(name for name in ATTENTIONS if name != NATIVE)  # backends that need an extra package
+OPTIONAL_BACKENDS = tuple(name for name in ATTENTIONS if name != NATIVE)  # backends that need an extra package
 # The backends to time, by device type. The first is PyTorch's own, and always works. Lossy backends, which quantize
 # their inputs, are left out.
-BACKENDS = {"cpu": ("matmul",), "cuda": ("sdpa", *(name for name in PACKAGES if not ATTENTIONS[name].lossy))}
+BACKENDS = {"cpu": ("matmul",), "cuda": ("sdpa", *(name for name in OPTIONAL_BACKENDS if not ATTENTIONS[name].lossy))}
 PROBE_SHAPE = (1, 64, 2, 128)  # shape for testing whether a backend works: batch, tokens, heads, head width (as in LTX-2)
 TIMING_SHAPE = (1, 8192, 16, 128)  # shape for timing a backend; enough to fill a large GPU
-ROUNDS = 5  # timed runs of each backend; the fastest one counts
+TIMING_ROUNDS = 5  # timed runs of each backend; the fastest one counts
 # A backend wins only if it takes less than this fraction of the best time so far, so that timing noise does not decide.
 # Each rank and each replica chooses its own backend, and they should agree: backends round differently, and a replica
 # may continue a request that another replica has begun.
-MARGIN = 0.8
+MAX_TIME_RATIO = 0.8
 
 Attend = Callable[[Tensor, Tensor, Tensor], Tensor]  # takes queries, keys and values, each batch x tokens x heads x width
 
 
 @cache
 def backend_for(device: torch.device, dtype: torch.dtype, head_width: int = PROBE_SHAPE[-1]) -> str:
-    """Return the fastest backend for this device, dtype and head width: PyTorch's `matmul` or `sdpa`, or one of `PACKAGES`."""
+    """Return the fastest backend for this device, dtype and head width: PyTorch's `matmul` or `sdpa`, or one of `OPTIONAL_BACKENDS`."""
     native, *package_names = _backends_of(device)
     packages = {name: partial(attend_with, name) for name in package_names}
     working = {name: attend for name, attend in packages.items() if backend_works(attend, device, dtype=dtype, head_width=head_width)}
@@ -71,7 +71,7 @@ def fastest(backends: Mapping[str, Attend], device: torch.device, *, dtype: torc
         return best
     seconds = time_backends({name: backends[name] for name in (best, *working)}, device, dtype=dtype)
     for name in working:
-        if seconds[name] < MARGIN * seconds[best]:
+        if seconds[name] < MAX_TIME_RATIO * seconds[best]:
             best = name
     return best
 
@@ -86,7 +86,7 @@ def time_backends(backends: Mapping[str, Attend], device: torch.device, *, dtype
         attend(q, k, v)[0, 0, 0, 0].item()  # waits for the device
         return perf_counter() - started
 
-    rounds = [{name: seconds(attend) for name, attend in backends.items()} for _ in range(ROUNDS)]
+    rounds = [{name: seconds(attend) for name, attend in backends.items()} for _ in range(TIMING_ROUNDS)]
     return {name: min(each[name] for each in rounds) for name in backends}
 
 
@@ -118,7 +118,7 @@ def attention(
     q, k = q.to(v.dtype), k.to(v.dtype)  # autocast leaves them in float32 after their norms
     if backend is None:  # the compiler would trace the probe
         backend = "sdpa" if torch.compiler.is_compiling() else backend_for(v.device, v.dtype, v.shape[-1])
-    if backend in PACKAGES and mask is None and not torch.is_grad_enabled():
+    if backend in OPTIONAL_BACKENDS and mask is None and not torch.is_grad_enabled():
         attend: Any = torch.compiler.disable(attend_with) if torch.compiler.is_compiling() else attend_with
         return attend(backend, q, k, v)
     q, k, v = (rearrange(part, "b s n d -> b n s d") for part in (q, k, v))
@@ -135,7 +135,7 @@ def _native_attention(q: Tensor, k: Tensor, v: Tensor) -> Tensor:
 
 
 def attend_with(name: str, q: Tensor, k: Tensor, v: Tensor) -> Tensor:
-    """Call one of `PACKAGES` itself, since diffusers may not be installed. Raises ImportError where the package is missing."""
+    """Call one of `OPTIONAL_BACKENDS` itself, since diffusers may not be installed. Raises ImportError where the package is missing."""
     if name == "xformers":
         return import_module("xformers.ops").memory_efficient_attention(q, k, v)
     package = import_module(ATTENTIONS[name].module)

@@ -20,39 +20,39 @@ HEAD_WIDTH = 128  # head width of the trial inputs, as in Wan
 
 
 # The `_*_trial` functions build test arguments for `attend_blocks`, on which its Triton kernel is checked (see `fused.py`).
-# `noise(*shape)` returns a random tensor. `topk(2)` of such a tensor picks two random key blocks for each query block.
-# Despite its name, `tokens` is the batch size here. The check of large inputs (`large_kernels.py`) recomputes only a few slices
-# of the dimension with this size. In attention, only a batch row can be recomputed alone, since tokens depend on each other.
-def _padded_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
+# `randn(*shape)` returns a random tensor. `topk(2)` of such a tensor picks two random key blocks for each query block.
+# The size that the caller chooses is the batch size, because the check of large inputs (`large_kernels.py`) recomputes a few
+# slices of that dimension alone. Tokens cannot be recomputed alone, since they attend to each other.
+def _padded_trial(randn: DrawRandom, batch_size: int) -> tuple[Any, ...]:
     """Return a case with three padded key blocks of 64, 4 and 48 keys. Each query block attends to two of them."""
-    q, k, v = (noise(tokens, 3 * KEY_BLOCK, 1, HEAD_WIDTH) for _ in range(3))
-    chosen = noise(tokens, 1, 3, 3).topk(2).indices  # 1 head, 3 query blocks, 3 key blocks
+    q, k, v = (randn(batch_size, 3 * KEY_BLOCK, 1, HEAD_WIDTH) for _ in range(3))
+    chosen = randn(batch_size, 1, 3, 3).topk(2).indices  # 1 head, 3 query blocks, 3 key blocks
     sizes = torch.tensor([KEY_BLOCK, 4, 48], device=q.device)
     queries_per_block = KEY_BLOCK
     return q, k, v, chosen, sizes, queries_per_block
 
 
-def _cut_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
+def _short_block_trial(randn: DrawRandom, batch_size: int) -> tuple[Any, ...]:
     """Return a case whose sequence length is no multiple of the block size, so that the last blocks have only 9 tokens."""
-    q, k, v = (noise(tokens, 2 * KEY_BLOCK + 9, 2, HEAD_WIDTH) for _ in range(3))
-    chosen = noise(tokens, 2, 2, 3).topk(2).indices  # 2 heads, 2 query blocks, 3 key blocks
+    q, k, v = (randn(batch_size, 2 * KEY_BLOCK + 9, 2, HEAD_WIDTH) for _ in range(3))
+    chosen = randn(batch_size, 2, 2, 3).topk(2).indices  # 2 heads, 2 query blocks, 3 key blocks
     sizes = torch.tensor([KEY_BLOCK, KEY_BLOCK, 9], device=q.device)
     queries_per_block = 2 * KEY_BLOCK
     return q, k, v, chosen, sizes, queries_per_block
 
 
-@fused("triton_block_attention", _padded_trial, _cut_trial)
-def attend_blocks(q: Heads, k: Heads, v: Heads, chosen: Int[Tensor, "B H M C"], sizes: Int[Tensor, " K"], queries: int) -> Heads:
+@fused("triton_block_attention", _padded_trial, _short_block_trial)
+def attend_blocks(q: Heads, k: Heads, v: Heads, chosen: Int[Tensor, "B H M C"], sizes: Int[Tensor, " K"], queries_per_block: int) -> Heads:
     """Attend from each block of queries to the key blocks that are chosen for it.
 
     - `chosen` holds indices of key blocks, as batch x heads x query blocks x chosen blocks.
     - `sizes` has the number of real keys in each key block, at least one. The rest of the block is padding.
-    - `queries` is the number of consecutive tokens in a query block.
+    - `queries_per_block` is the number of consecutive tokens in a query block.
 
     The last query block and the last key block may be shorter than the others.
     """
     batch_size, tokens, heads, _ = q.shape
-    q, k, v = _as_blocks(q, queries), _as_blocks(k, KEY_BLOCK), _as_blocks(v, KEY_BLOCK)
+    q, k, v = _as_blocks(q, queries_per_block), _as_blocks(k, KEY_BLOCK), _as_blocks(v, KEY_BLOCK)
     is_key = torch.arange(KEY_BLOCK, device=q.device) < sizes[:, None]  # key blocks x KEY_BLOCK; false for padding
     batch_index = torch.arange(batch_size, device=q.device)[:, None, None, None]
     head_index = torch.arange(heads, device=q.device)[:, None, None]

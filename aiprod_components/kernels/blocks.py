@@ -6,7 +6,7 @@ A gate, shift or scale has the shape batch x groups x width. A group is a run of
 level, and all groups are equally long.
 
 A kernel is checked against its PyTorch form on random arguments, which a `_*_trial` function returns.
-There, `noise(*shape)` returns a random tensor, and the batch size is 2.
+There, `randn(*shape)` returns a random tensor, and the batch size is 2.
 """
 
 from typing import Any
@@ -30,43 +30,43 @@ HEAD_WIDTH = 64
 WIDTH = HEADS * HEAD_WIDTH
 
 
-def _modulated_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
+def _modulated_trial(randn: DrawRandom, tokens: int) -> tuple[Any, ...]:
     """Return x, shift and scale."""
-    x = noise(2, tokens, WIDTH) + 1  # a mean of 1, for the norm to remove
-    shift_and_scale = noise(2, 2, 2, WIDTH).unbind(dim=2)  # batch x groups x (shift, scale) x width
+    x = randn(2, tokens, WIDTH) + 1  # a mean of 1, for the norm to remove
+    shift_and_scale = randn(2, 2, 2, WIDTH).unbind(dim=2)  # batch x groups x (shift, scale) x width
     return x, *shift_and_scale
 
 
-def _sum_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
+def _sum_trial(randn: DrawRandom, tokens: int) -> tuple[Any, ...]:
     """Return the three operands of `x + gate * update`."""
-    return noise(2, tokens, WIDTH) + 1, noise(2, 1, WIDTH), noise(2, tokens, WIDTH)
+    return randn(2, tokens, WIDTH) + 1, randn(2, 1, WIDTH), randn(2, tokens, WIDTH)
 
 
-def _added_and_normed_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
+def _added_and_normed_trial(randn: DrawRandom, tokens: int) -> tuple[Any, ...]:
     """Return x, gate, update, and the norm's weight and bias."""
-    return *_sum_trial(noise, tokens), noise(WIDTH), noise(WIDTH)
+    return *_sum_trial(randn, tokens), randn(WIDTH), randn(WIDTH)
 
 
-def _added_and_modulated_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
+def _added_and_modulated_trial(randn: DrawRandom, tokens: int) -> tuple[Any, ...]:
     """Return x, gate, update, shift and scale."""
-    return *_sum_trial(noise, tokens), *noise(2, 2, 2, WIDTH).unbind(dim=2)
+    return *_sum_trial(randn, tokens), *randn(2, 2, 2, WIDTH).unbind(dim=2)
 
 
-def _block_end_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
+def _block_end_trial(randn: DrawRandom, tokens: int) -> tuple[Any, ...]:
     """Return a block's input, the operands of its last `x + gate * update`, and the weight of its skip connection (0.9)."""
-    return noise(2, tokens, WIDTH), *_sum_trial(noise, tokens), 0.9
+    return randn(2, tokens, WIDTH), *_sum_trial(randn, tokens), 0.9
 
 
-def _heads_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
+def _heads_trial(randn: DrawRandom, tokens: int) -> tuple[Any, ...]:
     """Return queries or keys, and the weight of their norm."""
-    return noise(2, tokens, HEADS, HEAD_WIDTH), noise(HEAD_WIDTH).float()
+    return randn(2, tokens, HEADS, HEAD_WIDTH), randn(HEAD_WIDTH).float()
 
 
-def _rotated_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
+def _rotated_trial(randn: DrawRandom, tokens: int) -> tuple[Any, ...]:
     """Return queries and keys, the weights of their two norms, and a rotation."""
-    qkv = rearrange(noise(2, tokens, 3, HEADS, HEAD_WIDTH), "b n three h d -> three b h n d")
-    angles = noise(2, 1, tokens, HEAD_WIDTH // 2).float()
-    return qkv[:2], noise(2, HEAD_WIDTH).float(), (angles.cos(), angles.sin())
+    qkv = rearrange(randn(2, tokens, 3, HEADS, HEAD_WIDTH), "b n three h d -> three b h n d")
+    angles = randn(2, 1, tokens, HEAD_WIDTH // 2).float()
+    return qkv[:2], randn(2, HEAD_WIDTH).float(), (angles.cos(), angles.sin())
 
 
 def plain_norm(x: Tensor) -> Tensor:

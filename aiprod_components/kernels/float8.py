@@ -19,13 +19,13 @@ SCALED_MATMUL: Any = torch.ops.aten._scaled_mm  # PyTorch's FP8 matmul
 FP8_MAX = torch.finfo(FP8_DTYPE).max  # the largest FP8 value, 448
 MIN_ROW_MAGNITUDE = 1e-12  # lower bound on a row's largest magnitude, so that a row of zeros has a scale too
 FP8_DIM_MULTIPLE = 16  # FP8 matmuls on a GPU need both dimensions of a weight to be multiples of this
-SPACING = torch.finfo(FP8_DTYPE).eps  # the distance between neighbouring FP8 values in the range from 1 to 2
-SMALLEST_NORMAL = torch.finfo(FP8_DTYPE).smallest_normal  # below this value, FP8 values are evenly spaced
+FP8_EPSILON = torch.finfo(FP8_DTYPE).eps  # the distance between neighbouring FP8 values in the range from 1 to 2
+FP8_SMALLEST_NORMAL = torch.finfo(FP8_DTYPE).smallest_normal  # below this value, FP8 values are evenly spaced
 # A weight from an FP8 file is dequantized to BF16 on loading. Quantizing it with another scale would round it a second time.
 # So `find_scales` guesses each row's scale: it maps the row's maximum to each of these values in turn, and tests whether
 # the row then consists of FP8 values. These are the largest FP8 values for each of the eight mantissas. Smaller values
 # need no test, since halving a value changes only its exponent.
-PEAKS = (448.0, 416.0, 384.0, 352.0, 320.0, 288.0, 256.0, 240.0)
+ROW_MAX_CANDIDATES = (448.0, 416.0, 384.0, 352.0, 320.0, 288.0, 256.0, 240.0)
 TESTED_VALUES = 32  # that test looks only at this many values, from the start of each row
 # In that test, a scaled value counts as an FP8 value if it is within this relative distance of one. The match cannot be
 # exact, because the value and its row's maximum were both rounded to BF16.
@@ -57,7 +57,7 @@ def find_scales(rows: Float[Tensor, "M K"]) -> tuple[Float[Tensor, "M 1"], Bool[
     Any other scale would round the row a second time. Every other row gets the scale that maps its maximum to FP8_MAX.
     """
     largest = rows.abs().amax(dim=1, keepdim=True).float().clamp(min=MIN_ROW_MAGNITUDE)
-    candidates = largest / torch.tensor(PEAKS, dtype=torch.float32, device=rows.device)
+    candidates = largest / torch.tensor(ROW_MAX_CANDIDATES, dtype=torch.float32, device=rows.device)
     scaled = rows[:, None, :TESTED_VALUES] / candidates[:, :, None]
     distance = (scaled.to(FP8_DTYPE).float() - scaled).abs()
     fits = (distance <= FP8_TOLERANCE * scaled.abs()).all(dim=2)
@@ -77,14 +77,14 @@ def round_stochastically(x: Tensor, *, seed: int) -> Tensor:
     The draws are made on the CPU, so a seed gives the same bits on every device.
     """
     x = x.float().clamp(-FP8_MAX, FP8_MAX)
-    spacing = torch.exp2(torch.frexp(x.abs().clamp(min=SMALLEST_NORMAL)).exponent - 1.0) * SPACING
+    spacing = torch.exp2(torch.frexp(x.abs().clamp(min=FP8_SMALLEST_NORMAL)).exponent - 1.0) * FP8_EPSILON
     steps = x / spacing
     below = steps.floor()
     draws = torch.rand(x.shape, generator=torch.Generator().manual_seed(seed)).to(x.device)
     return ((below + (draws < steps - below)) * spacing).to(FP8_DTYPE)
 
 
-@fused("triton_tokens", lambda noise, tokens: (noise(tokens, 5120),))
+@fused("triton_tokens", lambda randn, tokens: (randn(tokens, 5120),))
 def narrow(x: Float[Tensor, "M K"]) -> tuple[Tensor, Float[Tensor, "M 1"]]:
     """Quantize each row to FP8. Return the rows, and the scales that dequantize them."""
     scale = x.abs().amax(dim=1, keepdim=True).float().clamp(min=MIN_ROW_MAGNITUDE) / FP8_MAX

@@ -9,7 +9,7 @@ import torch
 from torch import Tensor
 
 # The types of arguments that need no buffer: their values are fixed in the captured graph.
-CONSTANTS = (NoneType, bool, int, float, str, torch.dtype, torch.device)
+CONSTANT_TYPES = (NoneType, bool, int, float, str, torch.dtype, torch.device)
 
 
 class Buffer:
@@ -20,7 +20,7 @@ class Buffer:
 
     def __init__(self, like: Tensor) -> None:
         self.tensor = like.new_empty_strided(like.shape, like.stride())
-        self._source: ref[Tensor] | None = None  # the tensor that `hold` last copied in
+        self._source: ref[Tensor] | None = None  # the tensor that `fill_once` last copied in
         self._readers: set[int] = set()  # ids of the transformer blocks that have read that copy
 
     def fill(self, source: Tensor) -> None:
@@ -33,7 +33,7 @@ class Buffer:
             source = source[stored]
         target.copy_(source)
 
-    def hold(self, source: Tensor, *, reader: object) -> None:
+    def fill_once(self, source: Tensor, *, reader: object) -> None:
         """Copy `source` into the buffer, unless it was already copied in this forward pass.
 
         That saves copies, since all transformer blocks of a pass get the same prompt and positions. `reader` is the
@@ -72,9 +72,9 @@ class Buffers:
         for buffer, tensor in zip(buffers, self.tensors_in(value), strict=True):
             buffer.fill(tensor)
 
-    def hold(self, buffers: Iterable[Buffer], value: Any, *, reader: object) -> None:
+    def fill_once(self, buffers: Iterable[Buffer], value: Any, *, reader: object) -> None:
         for buffer, tensor in zip(buffers, self.tensors_in(value), strict=True):
-            buffer.hold(tensor, reader=reader)
+            buffer.fill_once(tensor, reader=reader)
 
     def tensors_in(self, value: Any) -> list[Tensor]:
         found: list[Tensor] = []
@@ -95,7 +95,7 @@ class Buffers:
             if self._is_on_device(value):
                 return value.shape, value.stride(), value.dtype
             return value.shape, value.dtype, tuple(value.flatten().tolist())
-        if isinstance(value, CONSTANTS):
+        if isinstance(value, CONSTANT_TYPES):
             return type(value), value
         if isinstance(value, dict):
             return tuple(value), tuple(map(self.form_of, value.values()))

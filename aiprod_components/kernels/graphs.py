@@ -166,7 +166,7 @@ class _Capture:
         self._graphs: list[Replay] = []
         self._weights = [*block.parameters(), *block.buffers()]
         self._addresses = self._find_addresses()
-        buffers.hold(self._block.inputs, eager.given, reader=self)
+        buffers.fill_once(self._block.inputs, eager.given, reader=self)
 
     @property
     def has_moved(self) -> bool:
@@ -207,7 +207,7 @@ class _Capture:
         return all(torch.equal(made.nan_to_num(), other.nan_to_num()) for made, other in pairs)
 
     def replay(self, given: Arguments) -> Any:
-        self._buffers.hold(self._block.inputs, given, reader=self)
+        self._buffers.fill_once(self._block.inputs, given, reader=self)
         for graph, call in zip(self._graphs, self._between, strict=False):
             graph()
             call.run()
@@ -325,7 +325,7 @@ class BlockGraphs:
         """Make a replay's copies on the meta device, and let its kernels count as one launch."""
         buffers = self._buffers
         inputs = buffers.get("given", given)
-        buffers.hold(inputs, given, reader=forward)
+        buffers.fill_once(inputs, given, reader=forward)
 
         def replay() -> tuple[Any, list[Buffer]]:
             made = _call_eagerly(forward, given).made

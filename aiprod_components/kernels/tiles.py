@@ -23,33 +23,33 @@ TileMeans = Float[Tensor, "B H M D"]  # batch x heads x tiles x head width
 TRIAL_SIZES = (KEY_BLOCK, 4, 9)  # a trial here has three tiles, with these numbers of tokens
 
 
-# The next two functions build the trials. `noise(*shape)` returns a random tensor. The tensors have 3 heads, and the
+# The next two functions build the trials. `randn(*shape)` returns a random tensor. The tensors have 3 heads, and the
 # indices advance in steps of 5, which shuffles the tokens.
-# Despite its name, `tokens` is the batch size here. The check of large inputs (`large_kernels.py`) recomputes only a few slices
-# of the dimension with this size. Only a batch row can be recomputed alone, since a tile mixes several tokens.
-def _gathering_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
-    x = noise(tokens, sum(TRIAL_SIZES), 3, HEAD_WIDTH)
-    members = 5 * torch.arange(KEY_BLOCK * len(TRIAL_SIZES), device=x.device) % x.shape[1]
-    return x, members, torch.tensor(TRIAL_SIZES, device=x.device)
+# The size that the caller chooses is the batch size, because the check of large inputs (`large_kernels.py`) recomputes a few
+# slices of that dimension alone. Tokens cannot be recomputed alone, since a tile mixes several of them.
+def _gathering_trial(randn: DrawRandom, batch_size: int) -> tuple[Any, ...]:
+    x = randn(batch_size, sum(TRIAL_SIZES), 3, HEAD_WIDTH)
+    token_indices = 5 * torch.arange(KEY_BLOCK * len(TRIAL_SIZES), device=x.device) % x.shape[1]
+    return x, token_indices, torch.tensor(TRIAL_SIZES, device=x.device)
 
 
-def _add_coarse_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
-    exact = noise(tokens, KEY_BLOCK * len(TRIAL_SIZES), 3, HEAD_WIDTH)
+def _add_coarse_trial(randn: DrawRandom, batch_size: int) -> tuple[Any, ...]:
+    exact = randn(batch_size, KEY_BLOCK * len(TRIAL_SIZES), 3, HEAD_WIDTH)
     slots = 5 * torch.arange(sum(TRIAL_SIZES), device=exact.device) % exact.shape[1]
-    coarse = noise(tokens, 3, len(TRIAL_SIZES), HEAD_WIDTH)
-    gate = noise(tokens, len(slots), 3, HEAD_WIDTH)
+    coarse = randn(batch_size, 3, len(TRIAL_SIZES), HEAD_WIDTH)
+    gate = randn(batch_size, len(slots), 3, HEAD_WIDTH)
     return exact, coarse, gate, slots
 
 
 @fused("triton_tiles", _gathering_trial)
-def gather_tiles(x: Heads, members: Int[Tensor, " P"], sizes: Int[Tensor, " M"]) -> tuple[Tiled, TileMeans]:
+def gather_tiles(x: Heads, token_indices: Int[Tensor, " P"], sizes: Int[Tensor, " M"]) -> tuple[Tiled, TileMeans]:
     """Return the tokens in tile order, and each tile's mean in FP32.
 
-    `members` gives the token index for each slot. `sizes` gives each tile's number of tokens. These tokens fill the
+    `token_indices` gives the token index for each slot. `sizes` gives each tile's number of tokens. These tokens fill the
     tile's first slots, and its other slots get zeros.
     """
     is_empty = torch.arange(KEY_BLOCK, device=x.device) >= sizes[:, None]
-    tiles = x.index_select(1, members).unflatten(1, (-1, KEY_BLOCK)).masked_fill_(is_empty[:, :, None, None], 0)
+    tiles = x.index_select(1, token_indices).unflatten(1, (-1, KEY_BLOCK)).masked_fill_(is_empty[:, :, None, None], 0)
     return tiles.flatten(1, 2), tiles.sum(dim=2, dtype=torch.float32).transpose(1, 2) / sizes[:, None]
 
 

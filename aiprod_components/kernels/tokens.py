@@ -8,7 +8,7 @@ equally long runs of consecutive tokens. Alternatively, the argument `groups` gi
 the whole batch shares the groups.
 
 The `_*_trial` functions build the inputs on which each Triton kernel is checked against its PyTorch form (see
-`fused.py`). In them, `noise(*shape)` returns a random tensor.
+`fused.py`). In them, `randn(*shape)` returns a random tensor.
 """
 
 from functools import partial
@@ -50,48 +50,48 @@ class Angles(NamedTuple):
     is_interleaved: bool  # whether a channel is rotated with its neighbour, rather than with the channel half a head away
 
 
-def _norm_trial(kind: Any, noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
+def _norm_trial(kind: Any, randn: DrawRandom, tokens: int) -> tuple[Any, ...]:
     """Return tokens and a `Norm` of this kind. The tokens' mean is 1, because at a mean of 0 LayerNorm equals RMSNorm."""
     # The sizes are: a batch of 2, 2 groups, and one slice each for shift and scale.
-    shift, scale = noise(2, 2, 2, WIDTH).unbind(dim=2)
-    return noise(2, tokens, WIDTH) + 1, Norm(kind, 1e-6, noise(WIDTH), shift, scale)
+    shift, scale = randn(2, 2, 2, WIDTH).unbind(dim=2)
+    return randn(2, tokens, WIDTH) + 1, Norm(kind, 1e-6, randn(WIDTH), shift, scale)
 
 
-def _add_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
+def _add_trial(randn: DrawRandom, tokens: int) -> tuple[Any, ...]:
     """Return `x`, `update` and `gate` for `add_gated`, with a batch of 2 and one group."""
-    return noise(2, tokens, WIDTH), noise(2, tokens, WIDTH), noise(2, 1, WIDTH)
+    return randn(2, tokens, WIDTH), randn(2, tokens, WIDTH), randn(2, 1, WIDTH)
 
 
-def _add_norm_trial(kind: Any, noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
+def _add_norm_trial(kind: Any, randn: DrawRandom, tokens: int) -> tuple[Any, ...]:
     """Return `x`, `update`, `gate` and `norm` for `add_and_normalize`."""
-    return *_add_trial(noise, tokens), _norm_trial(kind, noise, tokens)[1]
+    return *_add_trial(randn, tokens), _norm_trial(kind, randn, tokens)[1]
 
 
-def _numbered_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
+def _numbered_trial(randn: DrawRandom, tokens: int) -> tuple[Any, ...]:
     """Return arguments for `add_and_normalize` in which `groups` assigns the tokens to three groups."""
-    x, update, _ = _add_trial(noise, tokens)
-    gate, shift, scale = noise(1, 3, 3, WIDTH).unbind(dim=2)
+    x, update, _ = _add_trial(randn, tokens)
+    gate, shift, scale = randn(1, 3, 3, WIDTH).unbind(dim=2)
     groups = torch.arange(tokens, device=x.device) % 3
-    return x, update, gate, Norm("rms", 1e-6, noise(WIDTH), shift, scale), groups
+    return x, update, gate, Norm("rms", 1e-6, randn(WIDTH), shift, scale), groups
 
 
-def _rotation_trial(noise: DrawRandom, tokens: int, *, is_interleaved: bool) -> tuple[Any, ...]:
+def _rotation_trial(randn: DrawRandom, tokens: int, *, is_interleaved: bool) -> tuple[Any, ...]:
     sizes = (1, tokens, 1) if is_interleaved else (2, tokens, HEADS)
-    angles = noise(*sizes, HEAD_WIDTH // 2).float()
-    return noise(2, tokens, WIDTH), noise(WIDTH), 1e-6, Angles(angles.cos(), angles.sin(), is_interleaved)
+    angles = randn(*sizes, HEAD_WIDTH // 2).float()
+    return randn(2, tokens, WIDTH), randn(WIDTH), 1e-6, Angles(angles.cos(), angles.sin(), is_interleaved)
 
 
-def _heads_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
-    angles = noise(tokens, 3 * HEAD_WIDTH // 8).float()
-    return noise(2, tokens, HEADS, HEAD_WIDTH), noise(HEAD_WIDTH), 1e-6, angles.cos(), angles.sin()
+def _heads_trial(randn: DrawRandom, tokens: int) -> tuple[Any, ...]:
+    angles = randn(tokens, 3 * HEAD_WIDTH // 8).float()
+    return randn(2, tokens, HEADS, HEAD_WIDTH), randn(HEAD_WIDTH), 1e-6, angles.cos(), angles.sin()
 
 
-def _swiglu_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
-    return (noise(2, tokens, 2 * WIDTH),)
+def _swiglu_trial(randn: DrawRandom, tokens: int) -> tuple[Any, ...]:
+    return (randn(2, tokens, 2 * WIDTH),)
 
 
-def _gate_trial(noise: DrawRandom, tokens: int) -> tuple[Any, ...]:
-    return noise(2, tokens, HEADS, HEAD_WIDTH), noise(2, tokens, HEADS)
+def _gate_trial(randn: DrawRandom, tokens: int) -> tuple[Any, ...]:
+    return randn(2, tokens, HEADS, HEAD_WIDTH), randn(2, tokens, HEADS)
 
 
 @fused(TRITON_MODULE, *(partial(_norm_trial, kind) for kind in ("layer", "rms", "none")))

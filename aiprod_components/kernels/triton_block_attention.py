@@ -17,7 +17,7 @@ from torch import Tensor
 from aiprod_components.kernels.block_attention import KEY_BLOCK
 
 MIN_WIDTH = 16  # the smallest dimension that Triton's matmul accepts
-QUERIES_OF_A_WARP = 16  # queries per warp; a program gets as many warps as its query block needs
+QUERIES_PER_WARP = 16  # queries per warp; a program gets as many warps as its query block needs
 
 
 # The kernel's parameters:
@@ -27,7 +27,7 @@ QUERIES_OF_A_WARP = 16  # queries per warp; a program gets as many warps as its 
 #   blocks        the number of query blocks, each of `QUERIES` tokens
 #   count         the number of key blocks that one query block attends to
 #   scale         log2(e) / sqrt(WIDTH), because the softmax uses exp2 instead of exp
-#   PADDED        `WIDTH`, rounded up to a size that Triton's matmul accepts
+#   PADDED_WIDTH  `WIDTH`, rounded up to a size that Triton's matmul accepts
 #   PRECISION     the `input_precision` of `tl.dot`
 @triton.jit(do_not_specialize=["tokens", "heads", "blocks", "count"])
 def _attend_blocks(
@@ -43,7 +43,7 @@ def _attend_blocks(
     count,
     scale,
     WIDTH: tl.constexpr,
-    PADDED: tl.constexpr,
+    PADDED_WIDTH: tl.constexpr,
     QUERIES: tl.constexpr,
     KEY_BLOCK: tl.constexpr,
     PRECISION: tl.constexpr,
@@ -54,7 +54,7 @@ def _attend_blocks(
     batch_row = program // blocks // heads
     start = (batch_row * tokens * heads + head) * WIDTH  # the offset of q[batch_row, 0, head, 0]
     stride = heads * WIDTH  # the distance between two tokens
-    channel = tl.arange(0, PADDED)[None, :]
+    channel = tl.arange(0, PADDED_WIDTH)[None, :]
     query = tl.arange(0, QUERIES)[:, None]
     key = tl.arange(0, KEY_BLOCK)
 
@@ -65,7 +65,7 @@ def _attend_blocks(
     # The online softmax keeps, for each query: the highest score so far, the sum of weights, and the weighted values.
     highest = tl.full([QUERIES], float("-inf"), tl.float32)
     total = tl.zeros([QUERIES], tl.float32)
-    attended = tl.zeros([QUERIES, PADDED], tl.float32)
+    attended = tl.zeros([QUERIES, PADDED_WIDTH], tl.float32)
     for number in range(count):
         block = tl.load(chosen + program * count + number)
         is_key = key < tl.load(sizes + block)
@@ -85,7 +85,7 @@ def _attend_blocks(
     tl.store(out + query_offsets, attended / total[:, None], mask=query_mask)
 
 
-def attend_blocks(q: Tensor, k: Tensor, v: Tensor, chosen: Tensor, sizes: Tensor, queries: int) -> Tensor:
+def attend_blocks(q: Tensor, k: Tensor, v: Tensor, chosen: Tensor, sizes: Tensor, queries_per_block: int) -> Tensor:
     rows, tokens, heads, width = q.shape
     blocks, count = chosen.shape[2:]
     out = q.new_empty(q.shape)
@@ -96,11 +96,11 @@ def attend_blocks(q: Tensor, k: Tensor, v: Tensor, chosen: Tensor, sizes: Tensor
         *(tokens, heads, blocks, count),
         math.log2(math.e) / math.sqrt(width),
         WIDTH=width,
-        PADDED=max(triton.next_power_of_2(width), MIN_WIDTH),
-        QUERIES=queries,
+        PADDED_WIDTH=max(triton.next_power_of_2(width), MIN_WIDTH),
+        QUERIES=queries_per_block,
         KEY_BLOCK=KEY_BLOCK,
         PRECISION="tf32x3" if is_wide else None,  # plain TF32 keeps only 10 bits
-        num_warps=queries // QUERIES_OF_A_WARP,
+        num_warps=queries_per_block // QUERIES_PER_WARP,
         num_stages=1 if is_wide else 3,  # each holds keys and values in shared memory
     )
     return out

@@ -25,22 +25,22 @@ RMS_EPSILON = torch.finfo(torch.float32).eps
 
 # `x` is the block's input. `h` is the hidden state before the block's last layer, and `update` is that layer's output.
 # `weight` is the skip connection's weight minus 1, because the residual connections have already added `x` to `h` once.
-# `gate` has one row for each group of `gate_tokens` consecutive tokens; its rows are `gate_step` values apart.
+# `gate` has one row for each group of `gate_tokens` consecutive tokens; its rows are `gate_stride` values apart.
 # `WIDTH` is the number of channels of a token, and `BLOCK` is `WIDTH` rounded up to a power of 2.
 @triton.jit(do_not_specialize=["gate_tokens"])
-def _block_output(x, h, update, out, gate, gate_step, gate_tokens, weight, WIDTH: tl.constexpr, BLOCK: tl.constexpr):
+def _block_output(x, h, update, out, gate, gate_stride, gate_tokens, weight, WIDTH: tl.constexpr, BLOCK: tl.constexpr):
     """Compute the output of a transformer block: `h + gate * update + weight * x`."""
     token = tl.program_id(0).to(tl.int64)
     channels = tl.arange(0, BLOCK)
     inside = channels < WIDTH  # masks the excess channels of BLOCK
     at = token * WIDTH + channels  # the offsets of this token's values
-    added = load_float32(update + at, inside) * load_float32(gate + token // gate_tokens * gate_step + channels, inside)
+    added = load_float32(update + at, inside) * load_float32(gate + token // gate_tokens * gate_stride + channels, inside)
     tl.store(out + at, load_float32(h + at, inside) + added + weight * load_float32(x + at, inside), mask=inside)
 
 
 # `x` holds either one tensor, or queries and keys together; `PARTS` is then 1 or 2. Each part has `HEADS` heads.
 # `weights` has one row of RMSNorm weights for each part.
-# Tokens are `token_step` values apart in `x`. `HALF` is half a head's width: RoPE pairs channel i with channel i + HALF.
+# Tokens are `token_stride` values apart in `x`. `HALF` is half a head's width: RoPE pairs channel i with channel i + HALF.
 # `HEADS_BLOCK` is `PARTS * HEADS` and `HALF_BLOCK` is `HALF`, each rounded up to a power of 2.
 @triton.jit
 def _normed_heads(
@@ -49,7 +49,7 @@ def _normed_heads(
     cos,
     sin,
     out,
-    token_step,
+    token_stride,
     epsilon,
     PARTS: tl.constexpr,
     HEADS: tl.constexpr,
@@ -63,8 +63,8 @@ def _normed_heads(
     pairs = tl.arange(0, HALF_BLOCK)[None, :]
     inside = (heads < PARTS * HEADS) & (pairs < HALF)
     at = heads * 2 * HALF + pairs
-    a = load_float32(x + token * token_step + at, inside)
-    b = load_float32(x + token * token_step + at + HALF, inside)
+    a = load_float32(x + token * token_stride + at, inside)
+    b = load_float32(x + token * token_stride + at + HALF, inside)
     factor = tl.rsqrt(tl.sum(a * a + b * b, axis=1) / (2 * HALF) + epsilon)[:, None]
     own = weights + heads // HEADS * 2 * HALF + pairs
     a *= factor * load_float32(own, inside)

@@ -38,9 +38,9 @@ def _group_of(token, groups, group_tokens):
 
 # The parameters of the next kernel:
 #   total               output: x + gate * update
-#   normal              output: normalize(total) * weight * (1 + scale) + shift
+#   normalized          output: normalize(total) * weight * (1 + scale) + shift
 #   gate, shift, scale  tables with one row for each group of tokens (see `_group_of`)
-#   *_step              the stride between the rows of a table, such as `gate_step` for `gate`
+#   *_stride            the stride between the rows of a table, such as `gate_stride` for `gate`
 #   *_tokens            the number of consecutive tokens that share a row of that table, if `groups` is None
 #   KIND                the normalization: "layer", "rms" or "none"
 #   WIDTH, BLOCK        the channels of a token, and that number rounded up to a power of 2
@@ -49,17 +49,17 @@ def _add_and_normalize(
     x,
     update,
     total,
-    normal,
+    normalized,
     weight,
     groups,
     gate,
-    gate_step,
+    gate_stride,
     gate_tokens,
     shift,
-    shift_step,
+    shift_stride,
     shift_tokens,
     scale,
-    scale_step,
+    scale_stride,
     scale_tokens,
     epsilon,
     KIND: tl.constexpr,
@@ -75,10 +75,10 @@ def _add_and_normalize(
     if update is not None:
         added = load_float32(update + at, inside)
         if gate is not None:
-            added *= load_float32(gate + _group_of(token, groups, gate_tokens) * gate_step + channels, inside)
+            added *= load_float32(gate + _group_of(token, groups, gate_tokens) * gate_stride + channels, inside)
         values += added
         tl.store(total + at, values, mask=inside)
-    if normal is not None:
+    if normalized is not None:
         if KIND == "layer":
             values = tl.where(inside, values - tl.sum(values) / WIDTH, 0.0)
         if KIND != "none":
@@ -86,10 +86,10 @@ def _add_and_normalize(
         if weight is not None:
             values *= load_float32(weight + channels, inside)
         if scale is not None:
-            values *= 1 + load_float32(scale + _group_of(token, groups, scale_tokens) * scale_step + channels, inside)
+            values *= 1 + load_float32(scale + _group_of(token, groups, scale_tokens) * scale_stride + channels, inside)
         if shift is not None:
-            values += load_float32(shift + _group_of(token, groups, shift_tokens) * shift_step + channels, inside)
-        tl.store(normal + at, values, mask=inside)
+            values += load_float32(shift + _group_of(token, groups, shift_tokens) * shift_stride + channels, inside)
+        tl.store(normalized + at, values, mask=inside)
 
 
 @triton.jit(do_not_specialize=["positions"])
@@ -100,9 +100,9 @@ def _normalize_and_rotate(
     sin,
     out,
     positions,
-    position_step,
-    head_step,
-    angle_step,
+    position_stride,
+    head_stride,
+    angle_stride,
     epsilon,
     INTERLEAVED: tl.constexpr,
     HEADS: tl.constexpr,
@@ -132,7 +132,7 @@ def _normalize_and_rotate(
         a *= load_float32(weight + at, inside)
         b *= load_float32(weight + at + HALF, inside)
     factor = tl.rsqrt(squares / (HEADS * 2 * HALF) + epsilon)
-    angle = token % positions * position_step + heads * head_step + pairs * angle_step
+    angle = token % positions * position_stride + heads * head_stride + pairs * angle_stride
     c = load_float32(cos + angle, inside) * factor
     s = load_float32(sin + angle, inside) * factor
     if INTERLEAVED:
@@ -233,19 +233,19 @@ def add_and_normalize(
 ) -> tuple[Any, Any]:
     batch, tokens, width = x.shape
     total = None if update is None else x.new_empty(x.shape)
-    normal = None if norm is None else x.new_empty(x.shape, dtype=dtype)
+    normalized = None if norm is None else x.new_empty(x.shape, dtype=dtype)
     norm = norm or Norm("none")
     of_batch = None if groups is None else groups.expand(batch, -1).contiguous()
     block = triton.next_power_of_2(width)
     _launch(
         _add_and_normalize,
-        (x.contiguous(), _dense(update), total, normal, _dense(norm.weight), of_batch),
+        (x.contiguous(), _dense(update), total, normalized, _dense(norm.weight), of_batch),
         (*group_arguments(gate, x), *group_arguments(norm.shift, x), *group_arguments(norm.scale, x)),
         (norm.epsilon, norm.kind, width, block),
         tokens=batch * tokens,
         numbers=block,
     )
-    return total, normal
+    return total, normalized
 
 
 def normalize_and_rotate(x: Tensor, weight: Tensor, epsilon: float, angles: Angles) -> Tensor:
@@ -321,7 +321,7 @@ def _dense(x: Tensor | None) -> Tensor | None:
 
 
 def group_arguments(by_group: Tensor | None, x: Tensor) -> tuple[Tensor | None, int, int]:
-    """Return the groups of the whole batch as rows, the step from one to the next, and the number of tokens in each."""
+    """Return the groups of the whole batch as rows, the stride from one to the next, and the number of tokens in each."""
     if by_group is None:
         return None, 0, 1
     rows = by_group.expand(len(x), -1, -1).flatten(0, 1)

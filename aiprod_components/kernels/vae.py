@@ -18,15 +18,15 @@ TRIAL_WIDTH = 96  # channels of the trial inputs
 
 
 # The `_*_trial` functions build the arguments on which the Triton kernels are checked against the PyTorch code below
-# (see `fused.py`). `noise(*shape)` returns a random tensor. The frames are `tokens` pixels high and 3 pixels wide.
-def _activation_trial(noise: DrawRandom, tokens: int) -> tuple[Tensor, ...]:
+# (see `fused.py`). `randn(*shape)` returns a random tensor. The frames are 3 pixels wide.
+def _activation_trial(randn: DrawRandom, height: int) -> tuple[Tensor, ...]:
     """Return `x` (4 frames), `bias`, `gamma` and `past` (2 frames) for `activate_frames`."""
-    return noise(4, tokens, 3, TRIAL_WIDTH), noise(TRIAL_WIDTH), noise(TRIAL_WIDTH), noise(2, tokens, 3, TRIAL_WIDTH)
+    return randn(4, height, 3, TRIAL_WIDTH), randn(TRIAL_WIDTH), randn(TRIAL_WIDTH), randn(2, height, 3, TRIAL_WIDTH)
 
 
-def _shortcut_trial(noise: DrawRandom, tokens: int) -> tuple[Tensor, ...]:
+def _shortcut_trial(randn: DrawRandom, height: int) -> tuple[Tensor, ...]:
     """Return `x`, `bias` and `shortcut` for `add_shortcut`."""
-    return noise(4, tokens, 3, TRIAL_WIDTH), noise(TRIAL_WIDTH), noise(4, tokens, 3, TRIAL_WIDTH)
+    return randn(4, height, 3, TRIAL_WIDTH), randn(TRIAL_WIDTH), randn(4, height, 3, TRIAL_WIDTH)
 
 
 @fused("triton_vae", _activation_trial)

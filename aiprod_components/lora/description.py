@@ -25,7 +25,7 @@ from aiprod_components.files.written_values import matching
 from aiprod_components.hub.repositories import HubName
 from aiprod_components.lora.headers import Layout, Shapes, find_shape_mismatch, read_metadata, read_sidecars, sidecar_names
 from aiprod_components.lora.layers import SECOND_TRANSFORMER
-from aiprod_components.lora.names import find_halves, stage_1_kind, steps_in_name
+from aiprod_components.lora.names import guess_noise_ranges, stage_1_kind, steps_in_name
 from aiprod_components.media.controls import CONTROL_NAMES
 
 DISTILLED = "distilled"  # name of the LoRA for few-step sampling
@@ -169,8 +169,8 @@ def describe_lora(file: Path, *, family: str, weights: Mapping[str, Shapes], rea
 
 def with_noise_range(lora: LoraFile, *, among: frozenset[str]) -> LoraFile:
     """Give a LoRA the transformer that its name stands for, unless it states one. `among` are the stems of all files, its own too."""
-    half = find_halves(among)[lora.path.stem]
-    return lora if lora.states_noise or half.noise == BOTH else replace(lora, noise=half.noise, partner=half.partner)
+    guess = guess_noise_ranges(among)[lora.path.stem]
+    return lora if lora.states_noise or guess.noise == BOTH else replace(lora, noise=guess.noise, partner=guess.partner)
 
 
 def _read_fields(file: Path, beside: Mapping[str, Any]) -> dict[str, str]:

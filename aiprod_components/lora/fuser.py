@@ -14,7 +14,7 @@ from aiprod_components.kernels.graphs import eagerly
 from aiprod_components.lora.files import Lora, weight_shapes
 from aiprod_components.lora.headers import find_shape_mismatch
 from aiprod_components.lora.hooks import LayerHooks
-from aiprod_components.lora.placement import Placed, PlacedLoras
+from aiprod_components.lora.placement import DeviceCopy, DeviceLoraCache
 from aiprod_components.lora.weight_changes import Bias, Change, Difference
 
 # An unfused LoRA changes the output of these layers, through forward hooks.
@@ -30,8 +30,8 @@ class LoraFuser:
 
     - `device`: where the network computes. By default, that is where its weights are.
     - `dtype`: the dtype of the LoRAs for layers with quantized weights. Other layers get LoRAs in their weights' dtype.
-    - `lean`: the hooks use less memory bandwidth, and the output differs by rounding. See `LayerHooks`.
-    - `max_bytes`: the size of the cache of LoRAs on the device, `placed`.
+    - `saves_bandwidth`: the hooks use less memory bandwidth, and the output differs by rounding. See `LayerHooks`.
+    - `max_bytes`: the size of the cache of LoRAs on the device, `device_cache`.
     """
 
     def __init__(
@@ -40,14 +40,14 @@ class LoraFuser:
         *,
         device: torch.device | None = None,
         dtype: torch.dtype = torch.float32,
-        lean: bool = False,
+        saves_bandwidth: bool = False,
         max_bytes: float = math.inf,
     ) -> None:
         self.model: Any = model
-        self.placed = PlacedLoras(max_bytes)
+        self.device_cache = DeviceLoraCache(max_bytes)
         self._device = device
         self._dtype = dtype
-        self._lean = lean
+        self._saves_bandwidth = saves_bandwidth
         # Copies of the weights before fusing. Restoring the weights by subtracting a LoRA would accumulate rounding errors.
         self._originals: dict[str, Tensor] = {}
         # The fused LoRAs with their scales; None after fusing has failed midway.
@@ -79,7 +79,7 @@ class LoraFuser:
                 weight = self._weight(name)
                 if name not in self._originals:
                     self._originals[name] = weight.clone()
-                weight.add_(pair.placed(self.model, partial(Tensor.to, device=weight.device)).delta(), alpha=scale)
+                weight.add_(pair.to_device(self.model, partial(Tensor.to, device=weight.device)).delta(), alpha=scale)
         self._fused = list(loras)
 
     def take_changed_weights(self) -> list[Tensor]:
@@ -98,14 +98,14 @@ class LoraFuser:
     @contextmanager
     def apply_unfused(self, loras: Sequence[tuple[Lora, Sequence[float]]]) -> Iterator[None]:
         """Apply LoRAs without changing the weights, each with a scale for every row of the batch. Rows with 0 do not compute it."""
-        self.placed.begin_pass(lora for lora, _ in loras)
+        self.device_cache.begin_pass(lora for lora, _ in loras)
         with ExitStack() as undo:
             for lora, by_row in loras:
                 if not any(by_row):
                     continue
                 undo.enter_context(eagerly(self.model))  # a graph would not notice the hooks
                 scales = tuple(by_row[:1] if len(set(by_row)) == 1 else by_row)
-                for name, change in self.placed.get(lora, self._place):
+                for name, change in self.device_cache.get(lora, self._place):
                     if isinstance(layer := self._owner(name)[0], HOOKED_LAYER_TYPES):
                         hooks = self._hooks_of(name)
                         hooks.active.append((change, scales))
@@ -116,17 +116,17 @@ class LoraFuser:
                         self._shift(name, change, scales[0], undo)
             yield
 
-    def _place(self, lora: Lora) -> Placed:
+    def _place(self, lora: Lora) -> DeviceCopy:
         return [(name, self._placed_at(name, change)) for name, change in lora.changes]
 
     def _placed_at(self, name: str, change: Change) -> Change:
         weight = self._weight(name)
         dtype = weight.dtype if weight.itemsize > 1 else self._dtype
-        return change.placed(self._owner(name)[0], lambda tensor: tensor.to(self._device or weight.device, dtype))
+        return change.to_device(self._owner(name)[0], lambda tensor: tensor.to(self._device or weight.device, dtype))
 
     def _hooks_of(self, name: str) -> LayerHooks:
         if name not in self._hooks:
-            self._hooks[name] = LayerHooks(self.model.get_submodule(name), lean=self._lean)
+            self._hooks[name] = LayerHooks(self.model.get_submodule(name), saves_bandwidth=self._saves_bandwidth)
         return self._hooks[name]
 
     def _shift(self, name: str, change: Bias | Difference, scale: float, undo: ExitStack) -> None:

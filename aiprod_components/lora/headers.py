@@ -114,7 +114,7 @@ def layout_of(tensors: Shapes, path: Path, naming: LayerNames | None = None) -> 
         raise CheckpointError(f"{path} changes only layers that take no LoRAs here, such as {skipped[0]}; name one of the transformer")
     if not used:
         raise CheckpointError(f"{path} contains no LoRA factors")
-    if naming is not None and naming.takes_only_pairs:
+    if naming is not None and naming.is_low_rank_only:
         _check_pairs(used.values(), path)
     return Layout(used, tuple(skipped))
 
@@ -129,7 +129,7 @@ def _sort_keys(tensors: Shapes, path: Path, naming: LayerNames | None) -> tuple[
         if match is None and naming is not None and is_of_other_part(key):
             skipped.append(key)
         elif match is None or (naming is None and ROLES[match["role"]] not in PLAIN_ROLES):
-            raise _no_factor(key, path, takes_only_pairs=naming is None or naming.takes_only_pairs)
+            raise _no_factor(key, path, is_low_rank_only=naming is None or naming.is_low_rank_only)
         elif (role := ROLES[match["role"]]) not in SCALAR_ROLES:
             found.setdefault(match["layer"] + (".modulation" if match["role"] == "diff_m" else ""), {})[role] = key
             adapters.update(filter(None, [match["adapter"]]))
@@ -140,11 +140,11 @@ def _sort_keys(tensors: Shapes, path: Path, naming: LayerNames | None) -> tuple[
 
 def _check_pairs(layers: Iterable[Layer], path: Path) -> None:
     if other := next((key for layer in layers for role, key in layer.keys.items() if role not in PLAIN_ROLES), None):
-        raise _no_factor(other, path, takes_only_pairs=True)
+        raise _no_factor(other, path, is_low_rank_only=True)
 
 
-def _no_factor(key: str, path: Path, *, takes_only_pairs: bool) -> CheckpointError:
-    kinds = "pairs of low rank" if takes_only_pairs else "LoRA, LoKr, DoRA and differences of weights"
+def _no_factor(key: str, path: Path, *, is_low_rank_only: bool) -> CheckpointError:
+    kinds = "pairs of low rank" if is_low_rank_only else "LoRA, LoKr, DoRA and differences of weights"
     return CheckpointError(f"{path} contains {key!r}, which is not a LoRA factor; this model takes files with {kinds} alone")
 
 
@@ -226,7 +226,7 @@ def read_sidecars(path: Path) -> dict[str, Any]:
     files = [file for file in map(path.with_name, sidecar_names(path.stem)) if is_file(file)]
     if empty := next((file for file in files if not file.stat().st_size), None):
         raise truncated_file_error(empty, f"{empty.name} is empty", way_out="write its fields, or delete it")
-    read = [read_json(file, refuse=CheckpointError) for file in files]
+    read = [read_json(file, error_type=CheckpointError) for file in files]
     return {key: value for fields in read if isinstance(fields, dict) for key, value in fields.items()}
 
 

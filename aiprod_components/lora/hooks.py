@@ -18,16 +18,16 @@ class LayerHooks:
 
     A `Change` is what one LoRA does to this layer, such as a low-rank update or an added bias.
 
-    With `lean`, low-rank changes of a linear layer use less memory bandwidth, but round differently. If the input has
+    With `saves_bandwidth`, low-rank changes of a linear layer use less memory bandwidth, but round differently. If the input has
     many tokens, the changes are merged into a temporary copy of the weight. Otherwise each change's
     up-projection accumulates directly into the layer's output.
     """
 
-    def __init__(self, layer: nn.Module, *, lean: bool) -> None:
+    def __init__(self, layer: nn.Module, *, saves_bandwidth: bool) -> None:
         self.active: list[tuple[Change, Scales]] = []
-        self._lean = lean and isinstance(layer, nn.Linear)
+        self._saves_bandwidth = saves_bandwidth and isinstance(layer, nn.Linear)
         self._is_merged = False
-        if self._lean:
+        if self._saves_bandwidth:
             layer.register_forward_pre_hook(self._merge)
         layer.register_forward_hook(self._add, prepend=True)
 
@@ -70,7 +70,7 @@ class LayerHooks:
             return
         for change, scales in self.active:
             for x, result, scale in _by_scale(given[0], made, scales):
-                if self._lean and isinstance(change, LowRank) and result.is_contiguous():
+                if self._saves_bandwidth and isinstance(change, LowRank) and result.is_contiguous():
                     narrow = F.linear(x, change.down) * scale
                     result.view(-1, result.shape[-1]).addmm_(narrow.reshape(-1, narrow.shape[-1]), change.up.T)
                 else:

@@ -54,7 +54,7 @@ class LayerNames:
     # Matches the names of layers that only some versions of the model have. If the network lacks such a layer, a file's
     # change to it is skipped. The pattern sees names with underscores in place of dots.
     optional: re.Pattern[str] | None = None
-    takes_only_pairs: bool = False  # the network supports only plain pairs of low-rank factors
+    is_low_rank_only: bool = False  # the network supports only plain pairs of low-rank factors
 
     def find(self, layers: Shapes) -> dict[str, str | None]:
         """Map each of a file's layer names to the network's name, or to None if the layer is skipped. Unknown names map to themselves.

@@ -120,7 +120,7 @@ class LoraLookup:
     @cached_property
     def _layer_names(self) -> LayerNames:
         known = {layer: shape for shapes in self._lora_targets.values() for layer, shape in shapes.items()}
-        return LayerNames(known, takes_only_pairs=True)  # they are added to the weights
+        return LayerNames(known, is_low_rank_only=True)  # they are added to the weights
 
     def changeable_shapes(self, name: str) -> Shapes:
         """Return the shapes of the weights that a LoRA can change in the network `name`, by module."""

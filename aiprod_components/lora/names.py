@@ -2,7 +2,7 @@
 
 A name may say whether the LoRA is distilled, and for how many steps. It may also say which of Wan 2.2's two transformers
 the LoRA is for: the one for high noise, or the one for low noise. A word that says so is called a "mark", such as `high`
-or `ln` (low noise). LoRAs for Wan 2.2 often come in pairs, one for each transformer. These are the pair's "halves".
+or `ln` (low noise). LoRAs for Wan 2.2 often come in pairs, one for each transformer.
 """
 
 import re
@@ -19,8 +19,7 @@ WORD = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])|\d+|[^\W\d_A-Za-z]")
 UNSPLIT_WORDS = re.compile(r"(?i)noise|lo(ra|kr|ha|con)")
 CHINESE_MARKS = str.maketrans({"高": "_hi_", "低": "_lo_", "噪": "_noise_"})  # translates Chinese "high", "low" and "noise"
 OPPOSITE_NOISE = {"high": "low", "low": "high"}
-# The noise range that each mark stands for.
-MARKS = {**dict.fromkeys(("high", "hi", "hn", "h"), "high"), **dict.fromkeys(("low", "lo", "ln", "l"), "low")}
+NOISE_RANGE_BY_MARK = {**dict.fromkeys(("high", "hi", "hn", "h"), "high"), **dict.fromkeys(("low", "lo", "ln", "l"), "low")}
 TRAILING_MARK = re.compile(r"(.*?)(high|low|hi|lo)")  # a mark at the end of a longer word, as in "stylehigh"
 # Technical words that may follow a mark at the end of a name. If any other word follows, `high` or `low` is taken to
 # describe the subject, as in low_angle. The single letters come from words such as r64, v2, e10, t2v, i2v and A14B.
@@ -48,7 +47,7 @@ STAGE_1_KINDS = {"distilled": re.compile(r"(?<!un)(?<!de)(?<!non.)distil(?!ler)"
 
 
 @dataclass(frozen=True)
-class Half:
+class NoiseRangeGuess:
     """Says which transformer a LoRA is for, judged by its name. `noise` is "high", "low" or "both".
 
     Some marks are ambiguous, such as the `h` in style_h. Such a mark counts only if another name has the opposite mark,
@@ -74,24 +73,24 @@ class _Mark:
 
 
 @lru_cache(maxsize=16)  # every request calls this
-def find_halves(names: frozenset[str]) -> Mapping[str, Half]:
-    """Find the LoRAs of one of Wan 2.2's two transformers among these names."""
+def guess_noise_ranges(names: frozenset[str]) -> Mapping[str, NoiseRangeGuess]:
+    """Guess for each name which of Wan 2.2's two transformers its LoRA is for."""
     marks = {name: [*_marks(name)] for name in sorted(names)}
     owners = dict[tuple[str, Words, int], list[str]]()
     for name, own in marks.items():
         for mark in own:
             owners.setdefault((mark.noise, mark.rest, mark.before), []).append(name)
 
-    def half_of(name: str) -> Half:
+    def guess(name: str) -> NoiseRangeGuess:
         for mark in marks[name]:
             if mark.is_clear:
-                return Half(mark.noise)
+                return NoiseRangeGuess(mark.noise)
             opposite = owners.get((OPPOSITE_NOISE[mark.noise], mark.rest, mark.before), ())
             if partner := next((other for other in opposite if other != name), None):
-                return Half(mark.noise, partner)
-        return Half()
+                return NoiseRangeGuess(mark.noise, partner)
+        return NoiseRangeGuess()
 
-    return {name: half_of(name) for name in names}
+    return {name: guess(name) for name in names}
 
 
 def _marks(name: str) -> Iterator[_Mark]:
@@ -101,22 +100,22 @@ def _marks(name: str) -> Iterator[_Mark]:
     for index in sorted(range(len(words)), key=lambda index: (words[index + 1 : index + 2] == ("noise",), index), reverse=True):
         glued = TRAILING_MARK.fullmatch(words[index])
         start, mark = glued.groups() if glued else ("", words[index])
-        if mark not in MARKS:
+        if mark not in NOISE_RANGE_BY_MARK:
             continue
         later = [each for each in words[index + 1 :] if each.isascii() and not each.isdigit()]
         is_last = index == len(words) - 1 and TECHNICAL_WORDS.isdisjoint(words)  # of an ordinary name, such as sky_high
         stands_out = mark in OPPOSITE_NOISE and (written[index].isupper() or (TECHNICAL_WORDS.issuperset(later) and not is_last))
         is_clear = not start and (stands_out or later[:1] == ["noise"])
-        rest = (each for each in (*words[:index], start, *words[index + 1 :]) if each not in MARKS)
-        before = sum(each in MARKS for each in words[:index])
-        yield _Mark(MARKS[mark], tuple(filter(_is_telling, rest)), before, is_clear)
+        rest = (each for each in (*words[:index], start, *words[index + 1 :]) if each not in NOISE_RANGE_BY_MARK)
+        before = sum(each in NOISE_RANGE_BY_MARK for each in words[:index])
+        yield _Mark(NOISE_RANGE_BY_MARK[mark], tuple(filter(_is_telling, rest)), before, is_clear)
 
 
 def look_like_a_pair(one: str, other: str) -> bool:
     """Return whether two names differ only in numbers and letters, or have opposite marks and a word in common."""
     words = [{word.lower() for word in _words(name)} for name in (one, other)]
     first, second = ({word for word in each if _is_subject(word)} for each in words)
-    noises = [{MARKS[word] for word in each if word in MARKS} for each in words]
+    noises = [{NOISE_RANGE_BY_MARK[word] for word in each if word in NOISE_RANGE_BY_MARK} for each in words]
     are_opposite = any(OPPOSITE_NOISE[noise] in noises[1] for noise in noises[0])
     return bool(first & second) and (first == second or are_opposite)
 
@@ -131,7 +130,7 @@ def _is_telling(word: str) -> bool:
 
 
 def _is_subject(word: str) -> bool:
-    return _is_telling(word) and word not in MARKS and (len(word) > MAX_VARIANT_LETTERS or not word.isascii())
+    return _is_telling(word) and word not in NOISE_RANGE_BY_MARK and (len(word) > MAX_VARIANT_LETTERS or not word.isascii())
 
 
 def stage_1_kind(file: Path) -> str | None:

@@ -12,13 +12,13 @@ from aiprod_components.lora.files import Lora, count_bytes
 from aiprod_components.lora.weight_changes import Change
 
 # A LoRA's copy on the device, as pairs: a module's name, and the LoRA's change to that module, such as two low-rank factors.
-Placed = list[tuple[str, Change]]
+DeviceCopy = list[tuple[str, Change]]
 
-_all_caches = WeakSet["PlacedLoras"]()  # all caches of this process; `_lock` guards the set
+_all_caches = WeakSet["DeviceLoraCache"]()  # all caches of this process; `_lock` guards the set
 _lock = Lock()
 
 
-class PlacedLoras:
+class DeviceLoraCache:
     """Caches one network's LoRAs on its device, up to `max_bytes`.
 
     The LoRAs that the current forward pass needs are kept even if they exceed `max_bytes`.
@@ -26,7 +26,7 @@ class PlacedLoras:
 
     def __init__(self, max_bytes: float) -> None:
         # The keys are weak references (`ref`), so that this cache does not keep a LoRA alive in RAM.
-        self._cached = ByteCache[ref[Lora], Placed](max_bytes)
+        self._cached = ByteCache[ref[Lora], DeviceCopy](max_bytes)
         self._needed: set[ref[Lora]] = set()
         with _lock:
             _all_caches.add(self)
@@ -35,14 +35,14 @@ class PlacedLoras:
         """Note which LoRAs the next pass needs. All others are "spare", and may be evicted."""
         self._needed = set(map(ref, loras))
 
-    def get(self, lora: Lora, copy_to_device: Callable[[Lora], Placed]) -> Placed:
+    def get(self, lora: Lora, copy_to_device: Callable[[Lora], DeviceCopy]) -> DeviceCopy:
         """Return a LoRA's copy on the device. On a cache miss, evict spare LoRAs as needed, and call `copy_to_device`."""
-        if (placed := self._cached.get(ref(lora))) is None:
+        if (device_copy := self._cached.get(ref(lora))) is None:
             self._cached.shrink(self._cached.max_bytes - lora.nbytes, needed=self._needed)
-            placed = copy_to_device(lora)
-            nbytes = sum(count_bytes(change) for _, change in placed)
-            self._cached.put(ref(lora), placed, nbytes=nbytes, needed=self._needed)
-        return placed
+            device_copy = copy_to_device(lora)
+            nbytes = sum(count_bytes(change) for _, change in device_copy)
+            self._cached.put(ref(lora), device_copy, nbytes=nbytes, needed=self._needed)
+        return device_copy
 
     def count_spare(self) -> int:
         """Return the bytes of the spare LoRAs."""

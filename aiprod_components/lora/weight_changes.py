@@ -2,7 +2,7 @@
 
 The classes have these methods:
 
-- `placed` returns a copy of the change that is ready to run on the layer's device.
+- `to_device` returns a copy of the change that is ready to run on the layer's device.
 - `apply` takes the layer's input `x` and its `output`, and returns the tensor to add to that output.
 - `delta`, which most classes have, returns the tensor to add to the layer's weight.
 
@@ -42,7 +42,7 @@ class LowRank:
         """Shape of the weight that the factors change."""
         return (len(self.up), *self.down.shape[1:])
 
-    def placed(self, layer: nn.Module, move: MoveTensor) -> "LowRank":
+    def to_device(self, layer: nn.Module, move: MoveTensor) -> "LowRank":
         # The strength is multiplied into `up` once, so that `apply` need not multiply by it.
         return LowRank(move(self.down), move(self.up if self.strength == 1 else self.up.float() * self.strength), 1.0)
 
@@ -66,7 +66,7 @@ class Kronecker:
     first: Float[Tensor, "a b"]
     second: Float[Tensor, "c d"]
 
-    def placed(self, layer: nn.Module, move: MoveTensor) -> "Kronecker":
+    def to_device(self, layer: nn.Module, move: MoveTensor) -> "Kronecker":
         return Kronecker(move(self.first), move(self.second))
 
     def delta(self) -> Float[Tensor, "o i"]:
@@ -83,7 +83,7 @@ class Difference:
 
     weight: Tensor
 
-    def placed(self, layer: nn.Module, move: MoveTensor) -> "Difference":
+    def to_device(self, layer: nn.Module, move: MoveTensor) -> "Difference":
         return Difference(move(self.weight))
 
     def delta(self) -> Tensor:
@@ -100,8 +100,8 @@ class KroneckerRows:
     whole: Kronecker
     rows: slice | list[int]
 
-    def placed(self, layer: nn.Module, move: MoveTensor) -> "KroneckerRows":
-        return KroneckerRows(self.whole.placed(layer, move), self.rows)
+    def to_device(self, layer: nn.Module, move: MoveTensor) -> "KroneckerRows":
+        return KroneckerRows(self.whole.to_device(layer, move), self.rows)
 
     def delta(self) -> Float[Tensor, "o i"]:
         return self.whole.delta()[self.rows]
@@ -116,7 +116,7 @@ class Bias:
 
     bias: Float[Tensor, " o"]
 
-    def placed(self, layer: nn.Module, move: MoveTensor) -> "Bias":
+    def to_device(self, layer: nn.Module, move: MoveTensor) -> "Bias":
         return Bias(move(self.bias))
 
     def apply(self, layer: nn.Module, x: Tensor, output: Tensor) -> Tensor:
@@ -127,17 +127,17 @@ class Bias:
 class Decomposed:
     """Another change, after which each row of the weight, or each column, gets a length of its own (DoRA, Liu et al. 2024).
 
-    `lengths` is outputs x 1 or 1 x inputs. Once placed it holds the factors that lead to them.
+    `lengths` is outputs x 1 or 1 x inputs. After `to_device`, it holds the factors that lead to them.
     """
 
     inner: LowRank | Kronecker | KroneckerRows | Difference
     lengths: Float[Tensor, "o i"]
 
-    def placed(self, layer: nn.Module, move: MoveTensor) -> "Decomposed":
+    def to_device(self, layer: nn.Module, move: MoveTensor) -> "Decomposed":
         weight = _dense_weight(layer)
         changed = weight + self.inner.delta().to(weight.device)
         gains = self.lengths.to(changed) / changed.norm(dim=int(self.lengths.shape[1] == 1), keepdim=True).clamp(min=1e-12)
-        return Decomposed(self.inner.placed(layer, move), gains.to(move(gains).device))  # in float32: they are near 1
+        return Decomposed(self.inner.to_device(layer, move), gains.to(move(gains).device))  # in float32: they are near 1
 
     def apply(self, layer: nn.Module, x: Tensor, output: Tensor) -> Tensor:
         gains = self.lengths.flatten()

@@ -1,4 +1,4 @@
-"""Read a long video file (an "archive") in one pass: its frames as YUV planes, its audio, and reports of damage.
+"""Read a long video file in one pass: its frames as YUV planes, its audio, and reports of damage.
 
 The sandbox decodes the file (`readers/archive_reader.py`), and this process receives the results.
 """
@@ -40,22 +40,22 @@ class DamageReport(NamedTuple):
     reason: str
 
 
-class ArchiveReader:
-    """An open video file, which yields what the sandbox decodes. Get one from `open_archive`.
+class LongVideoReader:
+    """An open video file, which yields what the sandbox decodes. Get one from `open_long_video`.
 
     `task` is the request that was sent to the sandbox, and `answers` receives the sandbox's messages.
-    The shorter side of each frame has at most `side` pixels.
+    The shorter side of each frame has at most `max_short_side` pixels.
 
-    Two attributes come from the file's header, and are 0 until the first frame is read: `tick` is the resolution of
-    the timestamps in seconds, and `stated_rate` is the number of frames per second.
+    Two attributes come from the file's header, and are 0 until the first frame is read: `time_base` is the resolution of
+    the timestamps in seconds, and `stated_frame_rate` is the number of frames per second.
     """
 
-    def __init__(self, task: Task, answers: Answers, *, side: int) -> None:
-        self.tick = 0.0
-        self.stated_rate = 0.0
+    def __init__(self, task: Task, answers: Answers, *, max_short_side: int) -> None:
+        self.time_base = 0.0
+        self.stated_frame_rate = 0.0
         self._task = task
         self._answers = answers
-        self._side = side
+        self._max_short_side = max_short_side
         self._size = (0, 0)  # width and height of the planes that the sandbox sends; 0 until it has reported them
         self._matrix = (1, 0, 0, 1)  # the 2x2 display matrix, which says how to rotate or flip the frames
 
@@ -78,7 +78,7 @@ class ArchiveReader:
                 case {"size": [int(width), int(height)], "matrix": [[int(a), int(b)], [int(c), int(d)]]} if self._fits(width, height):
                     self._size = (width, height)
                     self._matrix = (a, b, c, d)
-                    self.tick, self.stated_rate = (_number(header.get(name)) for name in ("tick", "stated_rate"))
+                    self.time_base, self.stated_frame_rate = (_number(header.get(name)) for name in ("tick", "stated_rate"))
                 case _:
                     yield receive_block(self._task, self._answers, header)
 
@@ -90,7 +90,7 @@ class ArchiveReader:
     def _fits(self, width: int, height: int) -> bool:
         """Return whether a reported frame size is plausible, and is the first one that was reported."""
         is_even = width % 2 == 0 and height % 2 == 0
-        return self._size == (0, 0) and is_even and 0 < min(width, height) <= self._side + 1 and max(width, height) <= MAX_SIDE
+        return self._size == (0, 0) and is_even and 0 < min(width, height) <= self._max_short_side + 1 and max(width, height) <= MAX_SIDE
 
     def _plane(self, stride: int, *, shrink: int) -> Plane:
         """Receive one plane, whose sides are the frame's divided by `shrink`, and turn it upright."""
@@ -105,10 +105,10 @@ class ArchiveReader:
 
 
 @contextmanager
-def open_archive(path: Path, *, side: int) -> Iterator[ArchiveReader]:
-    """Open a film whose frames' shorter side will have at most `side` pixels. Raises InvalidMediaError."""
-    with reading(path, "read_archive", side=side) as (task, answers):
-        yield ArchiveReader(task, answers, side=side)
+def open_long_video(path: Path, *, max_short_side: int) -> Iterator[LongVideoReader]:
+    """Open a video file whose frames' shorter side will have at most `max_short_side` pixels. Raises InvalidMediaError."""
+    with reading(path, "read_archive", side=max_short_side) as (task, answers):
+        yield LongVideoReader(task, answers, max_short_side=max_short_side)
 
 
 def _number(value: object) -> float:

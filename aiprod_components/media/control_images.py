@@ -2,8 +2,8 @@
 
 Tracks and poses are drawn as coloured lines, and depth as shades of grey. The control `detail` is a blurred clip.
 
-A track is the path of one object, as (frame, x, y) points. In function names, a "thing" is a flat object in front
-of a plain background, such as the shapes in the miniature model's videos.
+A track is the path of one object, as (frame, x, y) points. The functions that find objects expect flat shapes in
+front of a plain background, as in the miniature model's videos.
 """
 
 import colorsys
@@ -89,18 +89,18 @@ def draw_poses(middles: Float[Tensor, "T O 2"], tips: Float[Tensor, "T O 2"], *,
     return images.round().to(torch.uint8)[None]
 
 
-def draw_pose_of(thing: Bool[Tensor, "T H W"]) -> UInt8[Tensor, "1 T H W 3"]:
+def draw_pose_of(object_mask: Bool[Tensor, "T H W"]) -> UInt8[Tensor, "1 T H W 3"]:
     """Draw the pose of one flat object: its middle, its size, and how far it has turned since it was first seen.
 
     The k-th moment of a shape with k corners, the sum of z^k over its pixels z, turns k times as fast as the shape.
     """
-    height, width = thing.shape[1:]
-    images = torch.zeros(1, len(thing), height, width, 3, dtype=torch.uint8)
-    is_seen = thing.any(dim=(1, 2))
+    height, width = object_mask.shape[1:]
+    images = torch.zeros(1, len(object_mask), height, width, 3, dtype=torch.uint8)
+    is_seen = object_mask.any(dim=(1, 2))
     if not is_seen.any():
         return images
     places = (torch.arange(width) + 0.5) + 1j * (torch.arange(height)[:, None] + 0.5)
-    cover = thing[is_seen]
+    cover = object_mask[is_seen]
     areas = cover.sum(dim=(1, 2))
     middles = (places * cover).sum(dim=(1, 2)) / areas
     around = ((places - middles[:, None, None]) * cover).flatten(start_dim=1)
@@ -156,7 +156,7 @@ def _draw_segment(drawn: Float[Tensor, "H W"], begin: tuple[float, float], end: 
     part.copy_(torch.maximum(part, (0.5 + radius - distance).clamp(0, 1)))
 
 
-def move_things(image: UInt8[Tensor, "H W 3"], tracks: Sequence[Track], *, frame: int) -> UInt8[Tensor, "H W 3"]:
+def move_objects(image: UInt8[Tensor, "H W 3"], tracks: Sequence[Track], *, frame: int) -> UInt8[Tensor, "H W 3"]:
     """Move what is around the first point of each track to where that is at `frame`.
 
     Whatever differs from the surrounding background counts as the object. Its old position is filled with that background.
@@ -171,13 +171,13 @@ def move_things(image: UInt8[Tensor, "H W 3"], tracks: Sequence[Track], *, frame
         top, left = max(round(y) - reach, 0), max(round(x) - reach, 0)
         old = moved[top : round(y) + reach, left : round(x) + reach]
         ground = _ground_of(old)
-        thing = (old - ground).abs().amax(dim=-1, keepdim=True).div(OBJECT_CONTRAST).clamp(0, 1)
-        lifted.append((old.clone(), thing, top + round(new_y - y), left + round(new_x - x)))
+        object_mask = (old - ground).abs().amax(dim=-1, keepdim=True).div(OBJECT_CONTRAST).clamp(0, 1)
+        lifted.append((old.clone(), object_mask, top + round(new_y - y), left + round(new_x - x)))
         old.copy_(ground)
-    for pixels, thing, top, left in lifted:
+    for pixels, object_mask, top, left in lifted:
         inside = slice(max(-top, 0), max(height - top, 0)), slice(max(-left, 0), max(width - left, 0))
         place = moved[max(top, 0) : max(top + len(pixels), 0), max(left, 0) : max(left + pixels.shape[1], 0)]
-        place.copy_(torch.lerp(place, pixels[inside], thing[inside]))
+        place.copy_(torch.lerp(place, pixels[inside], object_mask[inside]))
     return moved.round().to(torch.uint8)
 
 
@@ -189,7 +189,7 @@ def _ground_of(part: Float[Tensor, "H W 3"]) -> Float[Tensor, "H W 3"]:
     return sum((side * weight for side, weight in sides), torch.zeros(1)) / sum((weight for _, weight in sides), torch.zeros(1))
 
 
-def find_things(frames: UInt8[Tensor, "1 T H W 3"]) -> Bool[Tensor, "1 T H W"]:
+def segment_objects(frames: UInt8[Tensor, "1 T H W 3"]) -> Bool[Tensor, "1 T H W"]:
     """Return where flat objects cover the background, which has the clip's usual colour. A soft edge is cut at half its height."""
     ground = frames.flatten(end_dim=-2).median(dim=0).values
     apart = (frames.float() - ground).abs().amax(dim=-1)
@@ -197,16 +197,16 @@ def find_things(frames: UInt8[Tensor, "1 T H W 3"]) -> Bool[Tensor, "1 T H W"]:
     return (highest > MAX_PATTERN_CONTRAST) & (apart > highest / 2)
 
 
-def find_main_thing(frames: UInt8[Tensor, "1 T H W 3"]) -> Bool[Tensor, "T H W"]:
+def segment_main_object(frames: UInt8[Tensor, "1 T H W 3"]) -> Bool[Tensor, "T H W"]:
     """Return the mask of the object whose colour covers most of a clip, with its soft edge."""
-    things = find_things(frames)[0]
-    if not things.any():
-        return things
-    colours = frames[0][things].float()
+    object_masks = segment_objects(frames)[0]
+    if not object_masks.any():
+        return object_masks
+    colours = frames[0][object_masks].float()
     kinds = ((colours / OBJECT_CONTRAST).floor() @ torch.tensor([1.0, 8.0, 64.0])).long()
     colour = colours[kinds == kinds.mode().values].mean(dim=0)
     inner = (frames[0] - colour).abs().amax(dim=-1) < OBJECT_CONTRAST
-    return things & (F.max_pool2d(inner.float(), 7, stride=1, padding=3) > 0)
+    return object_masks & (F.max_pool2d(inner.float(), 7, stride=1, padding=3) > 0)
 
 
 def draw_nearness(nearness: Float[Tensor, "B T H W"]) -> UInt8[Tensor, "B T H W 3"]:

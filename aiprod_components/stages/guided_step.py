@@ -59,7 +59,7 @@ class StreamStep:
         x, sigma = self.query
         denoised: Velocities = {kind: x - sigma * velocity for kind, velocity in velocities.items()}
         # Always use the previous step's momentum: it accumulates over steps, not over the queries within a step.
-        guided = combine(self._guidance, denoised, momentum=self.before.momentum, free=generated_mask, sigma=sigma)
+        guided = combine(self._guidance, denoised, momentum=self.before.momentum, is_generated=generated_mask, sigma=sigma)
         self._momentum = guided.momentum
         return guided.denoised
 

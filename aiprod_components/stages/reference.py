@@ -23,9 +23,9 @@ from aiprod_components.media.control_images import (
     draw_pose_of,
     draw_skeletons,
     draw_tracks,
-    find_main_thing,
-    find_things,
-    move_things,
+    move_objects,
+    segment_main_object,
+    segment_objects,
 )
 from aiprod_components.media.controls import CONTROLS
 from aiprod_components.media.flow_files import read_flow
@@ -99,9 +99,9 @@ def _needs_estimator(control: str, family: Family) -> bool:
 def _apply_on_host(control: str, frames: Pixels, progress: Progress) -> Pixels:
     """Apply a control that needs no network. It may overwrite `frames`, so that the clip is in RAM only once."""
     if control == "pose":
-        return draw_pose_of(find_main_thing(frames))
+        return draw_pose_of(segment_main_object(frames))
     if control == "depth":
-        return draw_nearness(find_things(frames).float())
+        return draw_nearness(segment_objects(frames).float())
     for piece in split_frames(frames[0], pixels=PIXELS_PER_CPU_CHUNK):
         progress.advance(0, 1)
         piece.copy_(CONTROLS[control](piece[None])[0])
@@ -121,7 +121,7 @@ def _read_or_draw(call: FramesCall, progress: Progress) -> Pixels:
             return cast(Frames, call.frames).pixels
         case EncodeMoved():
             image = read_image(as_image(call.picture), height=call.height, width=call.width)
-            return move_things(torch.from_numpy(image[0, 0]), call.tracks, frame=call.frame)[None, None]
+            return move_objects(torch.from_numpy(image[0, 0]), call.tracks, frame=call.frame)[None, None]
 
 
 def read_reference(call: EncodeFootage | EstimateFlow, progress: Progress) -> Pixels:

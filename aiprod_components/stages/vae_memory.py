@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 import torch
 
-from aiprod_components.devices.vae_memory import MemoryBudget, budget_in_pool, budget_in_shared_process, exchange_bytes, total_bytes
+from aiprod_components.devices.vae_memory import MemoryBudget, budget_in_pool, budget_in_shared_process, nccl_buffer_bytes, total_bytes
 from aiprod_components.families.base import Family
 from aiprod_components.families.weight_sizes import added_fractions, resident_bytes
 from aiprod_components.stage_table import SAMPLING_STAGES
@@ -66,7 +66,7 @@ def budget_in_group(process: Sequence[tuple[Family, str]], *, memory: float, ran
     The weights of the stages that run on all ranks are counted as fixed, since only rank 0 offloads weights.
     """
     on_ranks = [(family, stage) for family, stage in process if stages_on_ranks(family, [stage])]
-    return budget_in_shared_process(memory - exchange_bytes(ranks), weights=_weights_of(process), own=_weights_of(on_ranks))
+    return budget_in_shared_process(memory - nccl_buffer_bytes(ranks), weights=_weights_of(process), own=_weights_of(on_ranks))
 
 
 def _weights_of(process: Sequence[tuple[Family, str]]) -> float:

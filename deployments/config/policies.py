@@ -6,7 +6,7 @@
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
-from aiprod_components.files.written_values import correct_slips, describe_validation_error
+from aiprod_components.files.written_values import correct_typos, describe_validation_error
 from deployments.config.autoscaling import POLICY, PolicyArgs, is_work_policy
 from deployments.config.mistakes import Mistake, mistake
 from deployments.config.view import Application, Deployment, read_deployments
@@ -27,8 +27,8 @@ def policy_errors(application: Mapping[str, Any], *, at: str, stages: Collection
         return
     if is_work_policy(policy.get("policy_function")):
         arguments = policy.get("policy_kwargs") or {}
-        # `correct_slips` fixes obvious typos in `arguments` in place, and returns the errors that remain.
-        for error in correct_slips(arguments, PolicyArgs):
+        # `correct_typos` fixes obvious typos in `arguments` in place, and returns the errors that remain.
+        for error in correct_typos(arguments, PolicyArgs):
             arguments_path = f"{at}.autoscaling_policy.policy_kwargs"
             field_and_message = describe_validation_error(arguments, error, PolicyArgs, at=arguments_path)
             yield Mistake(*field_and_message)

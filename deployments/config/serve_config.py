@@ -28,7 +28,7 @@ from aiprod_components.errors import AiprodError, ConfigError, shown
 from aiprod_components.families.base import VIDEO_REWARD_FILES, Family
 from aiprod_components.families.stage_weights import with_weights
 from aiprod_components.files.config_files import YamlFile, read_yaml
-from aiprod_components.files.written_values import correct_slips, describe_validation_error, meant_or_all, named
+from aiprod_components.files.written_values import correct_typos, describe_validation_error, meant_or_all, named
 from aiprod_components.hub.repositories import is_named
 from aiprod_components.plugins import stages_added_by
 from aiprod_components.stage_table import STAGES
@@ -108,7 +108,7 @@ def _is_foreign(application: Mapping[str, Any]) -> bool:
 
 
 def _read(path: str | Path, *, in_cluster: bool) -> tuple[YamlFile, ServeConfig]:
-    file = read_yaml(path, refuse=ConfigError)
+    file = read_yaml(path, error_type=ConfigError)
     if not isinstance(file.content, dict):
         raise ConfigError(f"{path} is not a Ray Serve config: it has no `applications:`; start from a copy of serve_config.yaml")
     _raise_if_errors(file, list(_replica_errors(file.content)))
@@ -116,7 +116,7 @@ def _read(path: str | Path, *, in_cluster: bool) -> tuple[YamlFile, ServeConfig]
         file,
         [
             Mistake(*describe_validation_error(file.content, error, ServeDeploySchema))
-            for error in correct_slips(file.content, ServeDeploySchema)
+            for error in correct_typos(file.content, ServeDeploySchema)
         ],
     )
     if in_cluster:
@@ -133,7 +133,7 @@ def _replica_errors(config: Mapping[str, Any]) -> Iterator[Mistake]:
     for application in _mappings(config.get("applications")):
         for deployment in _mappings(application.get("deployments")):
             written = deployment.get("num_replicas")
-            if isinstance(written, str) and correct_slips(deployment, _Replicas, strict=True):
+            if isinstance(written, str) and correct_typos(deployment, _Replicas, strict=True):
                 at = f"{name_of(application)}.{deployment.get('name')}.num_replicas"
                 yield mistake(at, f"is the text {shown(written)}; write a whole number, or auto")
 
@@ -215,7 +215,7 @@ def _application_errors(application: dict[str, Any]) -> Iterator[Mistake]:
         for block, schema in SECTION_SCHEMAS.items():
             yield from _unknown_keys(deployment.get(block) or {}, schema, at=f"{at}.{block}")
         yield from _invalid_fields(deployment.get("user_config") or {}, deployments[deployment["name"]], at=f"{at}.user_config")
-        if errors := correct_slips(deployment, Deployment):
+        if errors := correct_typos(deployment, Deployment):
             is_readable = False
             yield from (Mistake(*describe_validation_error(deployment, error, Deployment, at=at)) for error in errors)
         else:
@@ -400,5 +400,5 @@ def _unknown_keys(record: dict[str, Any], schema: type[BaseModel], *, at: str) -
 
 
 def _invalid_fields(record: Mapping[str, Any], model: type[BaseModel], *, at: str) -> Iterator[Mistake]:
-    for error in correct_slips(record, model, strict=True):
+    for error in correct_typos(record, model, strict=True):
         yield Mistake(*describe_validation_error(record, error, model, at=at))

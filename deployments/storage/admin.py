@@ -49,7 +49,7 @@ def _storage_args(config: Path) -> ApiArgs:
 
 def _api_args(config: Path) -> ApiArgs:
     """Read only the API's args. Checking the whole config takes seconds, so that is done only to explain a mistake."""
-    content = read_yaml(config, refuse=ConfigError).content
+    content = read_yaml(config, error_type=ConfigError).content
     try:
         (api,) = [each for each in content["applications"] if each["import_path"] == API_BUILDER]
         return ApiArgs.model_validate(api["args"])

@@ -122,7 +122,7 @@ def write_small_parts(folder: Path, **settings: int) -> None:
     (folder / "processor/video_preprocessor_config.json").write_text(json.dumps(videos))
     parts = {**H3.networks, "tokenizer": ("transformers", "Qwen2Tokenizer"), "processor": ("transformers", "Qwen3VLProcessor")}
     for name, shift in (("scheduler", 12.0), ("audio_scheduler", 3.0)):
-        parts[name] = ("diffusers", H3.loop.schedulers[name])
+        parts[name] = ("diffusers", H3.loop.scheduler_classes[name])
         network_class(*parts[name])(shift).save_pretrained(folder / name)
     index: dict[str, Any] = {"_class_name": H3.pipeline, "_blocks_class_name": "MiniMaxH3Blocks", **settings}
     for name, kind in parts.items():

@@ -8,7 +8,7 @@ import torch
 import torch.distributed as dist
 from torch import Tensor
 
-from aiprod_components.devices.vae_memory import exchange_bytes
+from aiprod_components.devices.vae_memory import nccl_buffer_bytes
 from testbed.null_gpu.numbers import MAX_COPIED, Numbers
 
 WITH_NVLINK = ("A100", "H100", "B200")
@@ -36,7 +36,7 @@ def stand_in_for_nccl(worker: type) -> None:
 def _connect(group: dist.ProcessGroup | None) -> None:
     if group not in _buffers:
         has_nvlink = any(name in torch.cuda.get_device_name() for name in WITH_NVLINK)
-        size = exchange_bytes(dist.get_world_size(group), has_nvlink=has_nvlink)
+        size = nccl_buffer_bytes(dist.get_world_size(group), has_nvlink=has_nvlink)
         _buffers[group] = torch.empty(int(size), dtype=torch.uint8, device="cuda")
 
 

@@ -15,7 +15,7 @@ from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.layouts.costs import ModelCost, RunMode, StageCost, Variant
 from aiprod.capacity.layouts.layout import StageId
 from aiprod.capacity.layouts.processes import GPUTime, Process
-from aiprod_components.devices.vae_memory import budget_in_shared_process, exchange_bytes
+from aiprod_components.devices.vae_memory import budget_in_shared_process, nccl_buffer_bytes
 from aiprod_components.stage_table import SAMPLING_STAGES
 
 MULTI_GPU_STAGES = (*SAMPLING_STAGES, "vae_decoder")  # the stages that use all ranks
@@ -57,7 +57,7 @@ class SharedGroup(Process):
         """Return the bytes of working memory that a stage gets for VAE tiles."""
         # Subtract the size that NCCL's buffers have with NVLink, even if these GPUs have none. A real replica does
         # the same, since it does not know whether its GPUs have NVLink.
-        memory = gpu.memory_gb * 1e9 - exchange_bytes(self.ranks)
+        memory = gpu.memory_gb * 1e9 - nccl_buffer_bytes(self.ranks)
         # `own` is the weights that cannot be swapped out: this stage's, or a follower's if those are larger.
         return budget_in_shared_process(memory, weights=self.weight_bytes, own=max(cost.weight_bytes, self.follower.weight_bytes)).planned
 

@@ -130,13 +130,13 @@ def _lora(context: CheckContext, *, is_merged: bool) -> tuple[Callable[[], Tenso
     tokens = context.random(4 * width if is_merged else width // 2, width)
     change = LowRank(context.random(64, width) / math.sqrt(width), context.random(width, 64) / 8, 1.0)
 
-    def with_lora(*, lean: bool) -> Callable[[], Tensor]:
+    def with_lora(*, saves_bandwidth: bool) -> Callable[[], Tensor]:
         torch.manual_seed(0)
         layer = nn.Linear(width, width).to(context.device, torch.bfloat16)
-        LayerHooks(layer, lean=lean).active.append((change, (0.8,)))
+        LayerHooks(layer, saves_bandwidth=saves_bandwidth).active.append((change, (0.8,)))
         return partial(layer, tokens)
 
-    return with_lora(lean=True), with_lora(lean=False)
+    return with_lora(saves_bandwidth=True), with_lora(saves_bandwidth=False)
 
 
 def _vae(optimization: VAEOptimization, context: CheckContext) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:

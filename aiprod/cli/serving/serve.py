@@ -108,7 +108,7 @@ def _api_args(*, keys: bool, origins: list[str] | None, data: Path | None, moder
     if moderation is not None:
         from aiprod_components.files.config_files import read_yaml
 
-        args["moderation"] = read_yaml(moderation, refuse=ConfigError).content or {}  # `null` is refused, not taken for off
+        args["moderation"] = read_yaml(moderation, error_type=ConfigError).content or {}  # `null` is refused, not taken for off
     return args
 
 

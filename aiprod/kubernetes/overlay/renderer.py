@@ -145,7 +145,7 @@ def manifest(version: str, kind: str, name: str, **content: Any) -> Object:
 
 
 def _read(path: Path) -> Object:
-    content = read_yaml(path, refuse=ConfigError).content
+    content = read_yaml(path, error_type=ConfigError).content
     if not isinstance(content, dict):
         raise ConfigError(
             f"{path} has no fields; `aiprod k8s init` writes an overlay to start from",

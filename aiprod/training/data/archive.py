@@ -24,7 +24,7 @@ from aiprod.training.data.shards import MapShards
 from aiprod.training.data.split import SplitSummary, split_video
 from aiprod_components.devices.cores import usable_cores
 from aiprod_components.errors import CancelledError, InvalidMediaError, InvalidRequestError
-from aiprod_components.families.fingerprint import sample_of_file
+from aiprod_components.families.fingerprint import sampled_digest
 from aiprod_components.files.presence import exists, is_dir, is_file, list_matches
 from aiprod_components.files.user_files import write_file
 from aiprod_components.files.written_values import Strict
@@ -185,7 +185,7 @@ class _Records:
     def plan(self, film: Path, name: Path) -> SplitResult | _SplitTask:
         """Return a film's result if it needs no work."""
         try:
-            file = self._output / RECORDS_FOLDER / f"{sample_of_file(film)[:32]}.json"
+            file = self._output / RECORDS_FOLDER / f"{sampled_digest(film)[:32]}.json"
         except OSError as error:
             return SplitResult(film, error=InvalidMediaError.about(film.name, f"cannot be opened: {error.strerror}"))
         if (first := self._planned.setdefault(file, film)) != film:

@@ -20,7 +20,7 @@ from aiprod.training.data.scenes import Piece, SceneSplitter
 from aiprod_components.errors import InvalidMediaError
 from aiprod_components.files.presence import exists
 from aiprod_components.files.user_files import replacing
-from aiprod_components.media.archives import ArchiveReader, DamageReport, Frame, Planes, open_archive
+from aiprod_components.media.archives import DamageReport, Frame, LongVideoReader, Planes, open_long_video
 from aiprod_components.media.audio import AudioBlock
 from aiprod_components.media.films import SAMPLE_RATE
 from aiprod_components.media.frame_rates import measure_rate
@@ -54,7 +54,7 @@ def split_video(film: Path, clip_path: Callable[[int], Path], *, longest: float,
     killed.
     """
     # `archive` reads the film. `spool` holds the decoded frames on disk until their clip is written.
-    with TemporaryFile(dir=clip_path(1).parent) as spool, open_archive(film, side=side) as archive:
+    with TemporaryFile(dir=clip_path(1).parent) as spool, open_long_video(film, max_short_side=side) as archive:
         writer = _ClipWriter(archive, SceneSplitter(spool, longest=longest), clip_path, longest=longest)
         try:
             for event in archive:  # a frame, a block of audio, or a notice of damaged data
@@ -72,7 +72,7 @@ def split_video(film: Path, clip_path: Callable[[int], Path], *, longest: float,
 class _ClipWriter:
     """Collects a film's decoded frames and audio, and writes each finished piece of a scene as a clip."""
 
-    def __init__(self, archive: ArchiveReader, scenes: SceneSplitter, name_clip: Callable[[int], Path], *, longest: float) -> None:
+    def __init__(self, archive: LongVideoReader, scenes: SceneSplitter, name_clip: Callable[[int], Path], *, longest: float) -> None:
         self.outcome = SplitSummary()
         self.seconds = 0.0
         self.has_frames = False
@@ -117,7 +117,7 @@ class _ClipWriter:
         outcome = self.outcome
         times = [frame.at for frame in piece.frames]
         outcome.scenes += piece.begins_scene
-        rate = measure_rate(times, stated=self._archive.stated_rate, tick=self._archive.tick) or Fraction(0)
+        rate = measure_rate(times, stated=self._archive.stated_frame_rate, tick=self._archive.time_base) or Fraction(0)
         count = ceil(self._longest * rate - 1e-6) if piece.is_full else round((times[-1] - times[0]) * rate) + 1
         if not rate or count / rate < MIN_CLIP_SECONDS:
             outcome.short += times[:1] if piece.begins_scene else []

@@ -39,7 +39,7 @@ def translations_file(video: Path) -> Path:
 def read_translations(file: Path) -> Translations:
     """Read a translations file. Raises InvalidRequestError if it is damaged."""
     try:
-        return Translations.model_validate(read_json(file, refuse=InvalidRequestError))
+        return Translations.model_validate(read_json(file, error_type=InvalidRequestError))
     except (ValidationError, InvalidRequestError) as error:
         form = '{"caption": "a text", "languages": {"German": "ein Text"}}'
         raise InvalidRequestError(f"{printable_name(file.name)} cannot be read; delete it, or write it as {form}", field="data") from error

@@ -215,7 +215,7 @@ class FlowLoss:
             prompts=[read_embeds(self._prompts[caption]) for caption in captions],
             video=examples[0].video,
             reference=_references(examples),
-            sound=audio,
+            noisy_audio=audio,
             extra_inputs=_read_batch_conditioning(examples),
         )
 

@@ -21,7 +21,7 @@ from aiprod_components.families.model_file import VideoSize
 from aiprod_components.families.stage_weights import with_weights
 from aiprod_components.families.training import Expert
 from aiprod_components.files.presence import exists, is_file
-from aiprod_components.files.written_values import EncodingName, Strict, correct_slips, describe_validation_error, read_model
+from aiprod_components.files.written_values import EncodingName, Strict, correct_typos, describe_validation_error, read_model
 from aiprod_components.media.controls import CONTROLS
 
 FULL_TUNING_RATE_FACTOR = 0.1  # the default learning rate of full fine-tuning is that of a LoRA times this factor
@@ -240,7 +240,7 @@ def is_same_path(one: str | None, other: str | None) -> bool:
 
 def validate_recipe(content: dict[str, Any]) -> TuningRecipe:
     """Return the recipe with these fields. Raises InvalidRequestError naming field, value and way out."""
-    if errors := correct_slips(content, TuningRecipe):
+    if errors := correct_typos(content, TuningRecipe):
         field, message = describe_validation_error(content, errors[0], TuningRecipe)
         raise InvalidRequestError(message, field=field)
     return TuningRecipe.model_validate(content)

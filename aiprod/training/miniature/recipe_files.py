@@ -11,7 +11,7 @@ from aiprod.training.labels import missing_labels_error
 from aiprod.training.miniature.objectives import COMPONENTS
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.files.config_files import read_yaml
-from aiprod_components.files.written_values import correct_slips, validate_file
+from aiprod_components.files.written_values import correct_typos, validate_file
 
 
 class _ComponentField(BaseModel):
@@ -29,7 +29,7 @@ def read_recipe(path: str | Path, overrides: Iterable[str] = ()) -> tuple[Any, A
     """
     file = read_yaml(path)
     # Correct small mistakes in place, such as `Component` for `component`, before that key is looked up.
-    correct_slips(file.content, _ComponentField)
+    correct_typos(file.content, _ComponentField)
     component = file.content.get("component") if isinstance(file.content, dict) else None
     if component not in COMPONENTS:
         hint = "; if this is another trainer's config, name the folder of your clips instead" if component is None else ""

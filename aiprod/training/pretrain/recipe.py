@@ -18,7 +18,7 @@ from aiprod.training.pretrain.sizes import SIZES, Size, SizeName
 from aiprod.training.pretrain.times import parse_duration
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.model_file import Sigmas, VideoSize
-from aiprod_components.files.written_values import EncodingName, Strict, correct_slips, describe_validation_error
+from aiprod_components.files.written_values import EncodingName, Strict, correct_typos, describe_validation_error
 from aiprod_components.hub.catalogue import DEFAULT_PARTS, or_default
 from aiprod_components.values import VideoShape
 
@@ -184,7 +184,7 @@ def apply_user_settings(fields: Mapping[str, Any], user_settings: Mapping[str, A
     if "steps" in user_settings:
         content = _merged(content, {"parts": {name: {"steps": user_settings["steps"]} for name in chosen or _parts_in(content)}})
     content = _merged(content, {"parts": {name: wish for name, wish in user_settings.items() if _is_part(name, wish)}})
-    if errors := correct_slips(content, ModelRecipe):
+    if errors := correct_typos(content, ModelRecipe):
         field, message = describe_validation_error(content, errors[0], ModelRecipe)
         if not errors[0]["loc"] and (refusal := errors[0].get("ctx", {}).get("error")):  # of the whole recipe, which is no file
             raise InvalidRequestError(str(refusal), field=field)

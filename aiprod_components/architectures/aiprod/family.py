@@ -12,7 +12,7 @@ from aiprod_components.calls import Denoise, Sample
 from aiprod_components.errors import CheckpointError
 from aiprod_components.families.base import Family
 from aiprod_components.families.components import Component, NetworkDescription
-from aiprod_components.families.fingerprint import files_below, files_in, fingerprint_of, sample_of_file
+from aiprod_components.families.fingerprint import files_below, files_in, fingerprint_of, sampled_digest
 from aiprod_components.families.magnitudes import Magnitudes, shipped_tables
 from aiprod_components.families.model_file import FAMILY
 from aiprod_components.families.options import AUTO
@@ -83,7 +83,7 @@ class AiprodFamily(Family):
         denoiser = self.weights and self.weights / "denoiser.safetensors"
         if self.is_miniature or denoiser is None or not is_file(denoiser):
             return super().lora_keys
-        return (key_of_weights(sample_of_file(denoiser)),)
+        return (key_of_weights(sampled_digest(denoiser)),)
 
     def shipped_magnitudes(self, call: Denoise | Sample) -> tuple[Magnitudes, ...]:
         """Return the MagCache calibration tables that come with the model."""

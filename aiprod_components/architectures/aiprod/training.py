@@ -58,12 +58,12 @@ class AiprodNetwork:
         prompts: Sequence[PromptEmbeds],
         video: VideoShape,
         reference: Float[Tensor, "B C T h w"] | None,
-        sound: Float[Tensor, "B L C"] | None = None,
+        noisy_audio: Float[Tensor, "B L C"] | None = None,
         extra_inputs: Mapping[str, Tensor] = NO_EXTRA_INPUTS,
     ) -> Float[Tensor, "B N C"]:
         """Return the predicted velocity of each of the N tokens of `noisy`. `families/training.py` explains the arguments."""
         # This network is trained without audio. A recipe that asks for audio is refused before training starts.
-        assert sound is None, "planning refuses audio for this network"
+        assert noisy_audio is None, "planning refuses audio for this network"
         tokens = tokens_of(
             noisy, levels=levels, positions=grid_positions(video, grid=self._grid), guides=self._guides(reference, video=video)
         )

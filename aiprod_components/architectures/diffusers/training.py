@@ -72,10 +72,10 @@ class WanNetwork:
         prompts: Sequence[PromptEmbeds],
         video: VideoShape,
         reference: Float[Tensor, "B C T h w"] | None,
-        sound: Float[Tensor, "B L C"] | None = None,
+        noisy_audio: Float[Tensor, "B L C"] | None = None,
         extra_inputs: Mapping[str, Tensor] = NO_EXTRA_INPUTS,
     ) -> Float[Tensor, "B N C"]:
-        assert reference is None and sound is None, "planning refuses both for this network"
+        assert reference is None and noisy_audio is None, "planning refuses both for this network"
         latents = as_latents(noisy)
         timestep = rearrange(levels * TIMESTEPS, "b 1 t h w -> b (t h w)")
         length = self._family.kind.call["max_sequence_length"]

@@ -14,9 +14,9 @@ def make_fuser(transformer: nn.Module, family: FolderFamily, *, device: torch.de
         transformer,
         device=device,
         dtype=options.dtype,
-        # `lean` speeds up the LoRAs that run in forward hooks instead of being fused into the weights, but it
+        # `saves_bandwidth` speeds up the LoRAs that run in forward hooks instead of being fused into the weights, but it
         # changes the rounding. The option `reference` therefore turns it off.
-        lean=not options.reference,
+        saves_bandwidth=not options.reference,
         max_bytes=family.lora_gpu_bytes,  # the GPU memory that loaded LoRAs may take
     )
     if options.compile:

@@ -72,7 +72,7 @@ class Fusion:
     def _factors(self, layer: str, dtype: torch.dtype) -> LowRank:
         """Return a layer's low-rank factors on `device`, in `dtype`."""
         # `nn.Identity()` is a dummy: `placed` takes a layer, which `LowRank` ignores.
-        return self.read(layer).placed(nn.Identity(), lambda factor: factor.to(self.device, dtype))
+        return self.read(layer).to_device(nn.Identity(), lambda factor: factor.to(self.device, dtype))
 
 
 def _fuse_if_erased(

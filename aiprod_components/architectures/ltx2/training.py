@@ -67,7 +67,7 @@ class LTX2Network:
         prompts: Sequence[PromptEmbeds],
         video: VideoShape,
         reference: Float[Tensor, "B C T h w"] | None,
-        sound: Float[Tensor, "B L C"] | None = None,
+        noisy_audio: Float[Tensor, "B L C"] | None = None,
         extra_inputs: Mapping[str, Tensor] = NO_EXTRA_INPUTS,
     ) -> Float[Tensor, "B N C"]:
         transformer: Any = self.module
@@ -91,7 +91,7 @@ class LTX2Network:
         )
         timestep = (noise * TIMESTEPS).to(self._device)
         highest = timestep.amax(dim=1)
-        audio = torch.zeros(count, 1, transformer.config.audio_in_channels) if sound is None else sound
+        audio = torch.zeros(count, 1, transformer.config.audio_in_channels) if noisy_audio is None else noisy_audio
         velocity, audio_velocity = transformer(
             hidden_states=tokens.to(self._device, dtype),
             audio_hidden_states=audio.to(self._device, dtype),
@@ -110,12 +110,12 @@ class LTX2Network:
             audio_num_frames=audio.shape[1],
             video_coords=positions,
             audio_coords=transformer.audio_rope.prepare_audio_coords(count, audio.shape[1], self._device),
-            isolate_modalities=sound is None,
+            isolate_modalities=noisy_audio is None,
             use_cross_timestep=self._family.version.cross_timestep,
             return_dict=False,
         )
         own = velocity[:, : frames * height * width]
-        return own if sound is None else torch.cat([own, audio_velocity], dim=1)
+        return own if noisy_audio is None else torch.cat([own, audio_velocity], dim=1)
 
 
 def _audio_tokens(family: LTX2Family, latents: Tensor) -> Tensor:

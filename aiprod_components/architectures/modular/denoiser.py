@@ -71,7 +71,7 @@ class ModularDenoiser(SamplerOnRanks, PreparesSampling):
         self._device = device
         self._inputs = family.kind.inputs.load()
         self._loop = family.kind.loop
-        self._schedulers = {name: _load_scheduler(family, name, kind) for name, kind in self._loop.schedulers.items()}
+        self._schedulers = {name: _load_scheduler(family, name, kind) for name, kind in self._loop.scheduler_classes.items()}
         # Previews come from the tiny decoder if there is one, and otherwise from a map of latents to colours.
         self._tiny_decoder = load_tiny_decoder(family, device=device)
         self._colour_map = None if self._tiny_decoder else load_colour_map(family, self._fit_colours)
@@ -117,7 +117,7 @@ class ModularDenoiser(SamplerOnRanks, PreparesSampling):
         prepared = PreparedSampling.of(call)
         begun: LoopSetup = prepared.initial_noise or self._draw_noise(prepared.call)
         fixed = begun.values.open(self._device)
-        latents = {name: fixed.pop(name) for name in self._loop.changes}
+        latents = {name: fixed.pop(name) for name in self._loop.latent_names}
         total = len(self._loop.levels(fixed))
         point = LoopPosition(0, latents, begun.generator)
         return LoopState(prepared.call, begun.loop, begun.after_loop, fixed, begun.groups, begun.schedulers, total, point)

@@ -25,9 +25,9 @@ class EchoInputs(Inputs):
     def for_prompt(self, prompt: str) -> Values:
         return {"prompt": prompt}
 
-    def for_media(self, images: DecodedMedia) -> Values:
+    def for_media(self, media: DecodedMedia) -> Values:
         # Echo calls reference images "memory images".
-        return {"image": images.first, "memory_images": list(images.references)}
+        return {"image": media.first_frame, "memory_images": list(media.reference_images)}
 
     def for_sampling(self, call: Sample, encoded: Values) -> Values:
         return {"sigmas": DEFAULT_ECHO_SIGMAS, "frame_rate": call.video.frame_rate}

@@ -37,18 +37,18 @@ ReportProgress = Callable[[], None]  # called during long work; raises if the jo
 
 
 @dataclass(frozen=True)
-class PreparedImages:
+class PreparedMedia:
     """A call whose uploads have been read.
 
-    - `given`: the pipeline's inputs, by name.
-    - `made`: the outputs of the preparing blocks, by name.
-    - `first`: a coarse grid of colours of the uploaded first frame, if there is one. The quality check compares
-      this grid with the start of the finished video.
+    - `inputs`: the pipeline's inputs, by name.
+    - `outputs`: the outputs of the preparing blocks, by name.
+    - `first_frame_colours`: a coarse grid of colours of the uploaded first frame, if there is one. The quality check
+      compares this grid with the start of the finished video.
     """
 
-    given: Values
-    made: Values
-    first: Tensor | None
+    inputs: Values
+    outputs: Values
+    first_frame_colours: Tensor | None
 
 
 class _Encoder:
@@ -78,22 +78,22 @@ class _Encoder:
         pixels += scaled_pixels + sum(map(guess_pixels, images.references))
         return 3 * pixels + self._timed_bytes(references)  # `_timed_bytes` counts the reference videos and audio
 
-    def prepare(self, call: Encode, progress: Progress) -> PreparedImages:
+    def prepare(self, call: Encode, progress: Progress) -> PreparedMedia:
         given = self._inputs.for_prompt(cast(str, call.prompt)) if isinstance(call, EncodePrompt) else {}
         if (images := _images_of(call)) is None:
-            return PreparedImages(given | self._inputs.for_media(DecodedMedia()), {}, None)
+            return PreparedMedia(given | self._inputs.for_media(DecodedMedia()), {}, None)
         read = self._read(images, partial(progress.advance, 0, 1))
         given |= self._inputs.for_media(read) | shape_inputs(images.video)
         made = {} if self._preparing is None else self._inputs.prepare_media(self._preparing, given)
-        first = None if read.first is None else cells_of(torch.from_numpy(np.array(read.first))[None])[0]
-        return PreparedImages(given, made, first)
+        first = None if read.first_frame is None else cells_of(torch.from_numpy(np.array(read.first_frame))[None])[0]
+        return PreparedMedia(given, made, first)
 
-    def run(self, call: Encode | PreparedImages, progress: Progress) -> TensorTree:
-        prepared = call if isinstance(call, PreparedImages) else self.prepare(call, progress)
-        made = prepared.made | self._encode(prepared.given | prepared.made, partial(progress.advance, 0, 1))
+    def run(self, call: Encode | PreparedMedia, progress: Progress) -> TensorTree:
+        prepared = call if isinstance(call, PreparedMedia) else self.prepare(call, progress)
+        made = prepared.outputs | self._encode(prepared.inputs | prepared.outputs, partial(progress.advance, 0, 1))
         progress.advance(1, 1)
         outputs = {name: value for name, value in made.items() if name not in self._family.kind.unused_outputs and _can_travel(value)}
-        return TensorTree.of((list(prepared.given), outputs), picture=prepared.first)
+        return TensorTree.of((list(prepared.inputs), outputs), picture=prepared.first_frame_colours)
 
     def _read(self, images: Images, watch: ReportProgress) -> DecodedMedia:
         def frame(given: Any) -> Image.Image:
@@ -111,7 +111,7 @@ class _Encoder:
         for footage in references.videos:
             audio = self._read_audio(references, footage, watch) if references.seconds_of(footage) else None
             videos.append(DecodedVideo(self._read_frames(references, footage, watch), audio))
-        audios = [self._read_audio(references, audio, watch) for audio in references.sounds]
+        audios = [self._read_audio(references, audio, watch) for audio in references.audios]
         return DecodedMedia(first, last, tuple(stills), tuple(videos), tuple(audios))
 
     def _timed_bytes(self, references: References) -> int:

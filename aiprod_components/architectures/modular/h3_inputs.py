@@ -44,29 +44,28 @@ class H3Inputs(Inputs):
             raise InvalidRequestError(f"prompt has {reserved[0]}, which the model reserves; {way_out}", field="prompt")
         return {"prompt": prompt}
 
-    def for_media(self, images: DecodedMedia) -> Values:
-        # Despite its name, `images` has all media: reference images, videos and audio, and the first and last frame.
+    def for_media(self, media: DecodedMedia) -> Values:
         references = [
-            *map(MiniMaxH3ImageReference, images.references),
-            *(MiniMaxH3VideoReference(each.frames, audio=each.sound) for each in images.videos),
-            *map(MiniMaxH3AudioReference, images.sounds),
+            *map(MiniMaxH3ImageReference, media.reference_images),
+            *(MiniMaxH3VideoReference(each.frames, audio=each.audio) for each in media.videos),
+            *map(MiniMaxH3AudioReference, media.audios),
         ]
         if references:
             return {"references": references}
-        frames = {"image": images.first, "last_image": images.last}
+        frames = {"image": media.first_frame, "last_image": media.last_frame}
         return {name: frame for name, frame in frames.items() if frame is not None}
 
-    def prepare_media(self, blocks: Blocks, given: Values) -> Values:
+    def prepare_media(self, blocks: Blocks, inputs: Values) -> Values:
         """Run the blocks that normalize the media, but leave the frames of reference videos unchanged.
 
         The videos were resized when they were decoded, and their sizes were rounded. Because of the rounding, the blocks
         would resize some videos again, or refuse them. So the blocks get a one-pixel stand-in for each video, and the
         real frames are put back afterwards.
         """
-        if (references := given.get("references")) is None:
-            return blocks.run(given)
+        if (references := inputs.get("references")) is None:
+            return blocks.run(inputs)
         stand_ins = [replace(each, frames=each.frames[:1, :1, :1]) if each.kind == "video" else each for each in references]
-        outputs = blocks.run(given | {"references": stand_ins})
+        outputs = blocks.run(inputs | {"references": stand_ins})
         for read, normalized in zip(references, outputs["normalized_references"], strict=True):
             if read.kind == "video":
                 normalized.frames = read.frames

@@ -27,7 +27,7 @@ Table = Sequence[Sequence[Modulation]]  # a whole schedule's modulations: table[
 
 
 class PrecomputedProjection(nn.Module):
-    """Replaces a block's `adaln_proj`, and returns the `modulation` that `Modulations.given` has set for the step."""
+    """Replaces a block's `adaln_proj`, and returns the `modulation` that `Modulations.for_step` has set for the step."""
 
     def __init__(self, projection: Any) -> None:
         super().__init__()
@@ -37,7 +37,7 @@ class PrecomputedProjection(nn.Module):
 
     @outside_graphs
     def forward(self, _: Tensor) -> tuple[Tensor, ...]:
-        assert self.modulation is not None, "a pass runs inside of Modulations.given"
+        assert self.modulation is not None, "a pass runs inside of Modulations.for_step"
         return self.modulation.unbind()
 
     def compute(self, embeddings: Sequence[Float[Tensor, "T E"]]) -> list[Modulation]:
@@ -69,7 +69,7 @@ class Modulations:
         self._tables = ByteCache[Hashable, Table](CACHE_BYTES)
 
     @contextmanager
-    def given(self, values: Values, *, step: int, loras: Hashable) -> Iterator[None]:
+    def for_step(self, values: Values, *, step: int, loras: Hashable) -> Iterator[None]:
         """Give the blocks the modulations of a step. The `loras` must be active."""
         times = [each for each, _ in values["row_timestep_plan"]]
         table = self._table_of(times, loras)

@@ -24,26 +24,26 @@ class DecodedVideo:
     """A decoded reference video, with its stereo audio if it has any."""
 
     frames: UInt8[np.ndarray, "T H W 3"]
-    sound: Float[Tensor, "2 N"] | None
+    audio: Float[Tensor, "2 N"] | None
 
 
 @dataclass(frozen=True)
 class DecodedMedia:
     """A request's decoded media.
 
-    - `first` and `last` are the given first and last frame. They have the size of the output video.
-    - `references` are the reference images, each at its own size.
-    - `videos` and `sounds` are the reference videos and audio. `references.py` decides their sizes and lengths.
+    - `first_frame` and `last_frame` have the size of the output video.
+    - `reference_images` each keep their own size.
+    - `videos` and `audios` are the reference videos and audio. `references.py` decides their sizes and lengths.
 
     The text encoder uses only some frames of a video, and no audio. So when the media are decoded for that stage, the
     unused frames are black and the audio has no samples.
     """
 
-    first: Image | None = None
-    last: Image | None = None
-    references: tuple[Image, ...] = ()
+    first_frame: Image | None = None
+    last_frame: Image | None = None
+    reference_images: tuple[Image, ...] = ()
     videos: tuple[DecodedVideo, ...] = ()
-    sounds: tuple[Float[Tensor, "2 N"], ...] = ()
+    audios: tuple[Float[Tensor, "2 N"], ...] = ()
 
 
 @runtime_checkable
@@ -69,13 +69,13 @@ class Inputs(Protocol):
         """Return the inputs for a prompt. Raises InvalidRequestError."""
         ...
 
-    def for_media(self, images: DecodedMedia) -> Values:
+    def for_media(self, media: DecodedMedia) -> Values:
         """Return the inputs of both encoders. Their names choose the blocks of the denoiser too."""
         ...
 
-    def prepare_media(self, blocks: Blocks, given: Values) -> Values:
+    def prepare_media(self, blocks: Blocks, inputs: Values) -> Values:
         """Return what the preparing blocks make of these inputs. This runs in any thread."""
-        return blocks.run(given)
+        return blocks.run(inputs)
 
     def encode_media(self, blocks: Blocks, values: Values, watch: Callable[[], None]) -> Values:
         """Return what the VAE encoder's blocks make. Long work calls `watch`, which raises when it is cancelled."""

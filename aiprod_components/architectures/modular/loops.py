@@ -23,17 +23,17 @@ class Loop(Protocol):
 
     A "step" is one sampler step. Two parameters recur in the methods:
 
-    - `schedulers` has diffusers' scheduler objects by name. The property `schedulers` only says which ones to load.
+    - `schedulers` has diffusers' scheduler objects by name.
     - `values` is the pipeline's state: the tensors and settings that the pipeline reads and writes, by name.
     """
 
     @property
-    def changes(self) -> Sequence[str]:
-        """The names of the tensors that a step changes."""
+    def latent_names(self) -> Sequence[str]:
+        """The names of the latent tensors, which each step changes."""
         ...
 
     @property
-    def schedulers(self) -> Mapping[str, str]:
+    def scheduler_classes(self) -> Mapping[str, str]:
         """Maps the subfolder of each of the model's schedulers to the name of its class in diffusers."""
         ...
 
@@ -70,11 +70,11 @@ class EulerLoop:
     stepped: Mapping[str, str]
 
     @property
-    def changes(self) -> Sequence[str]:
+    def latent_names(self) -> Sequence[str]:
         return tuple(self.stepped)
 
     @property
-    def schedulers(self) -> Mapping[str, str]:
+    def scheduler_classes(self) -> Mapping[str, str]:
         return dict.fromkeys(self.stepped.values(), self.scheduler)
 
     def levels(self, values: ByName) -> Sequence[Any]:
@@ -110,11 +110,11 @@ class RenoisingLoop:
     predictions: Mapping[str, str]
 
     @property
-    def changes(self) -> Sequence[str]:
+    def latent_names(self) -> Sequence[str]:
         return tuple(self.predictions)
 
     @property
-    def schedulers(self) -> Mapping[str, str]:
+    def scheduler_classes(self) -> Mapping[str, str]:
         return {}
 
     def levels(self, values: ByName) -> Sequence[Any]:

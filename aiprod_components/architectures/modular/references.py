@@ -57,22 +57,22 @@ class ReferenceRules:
 class References:
     """The references of one request. Reference videos and audio are cut to the length of the output video."""
 
-    images: Images  # despite its name, this has all of the request's media, including videos and audio
+    media: Images  # all of the request's media, including videos and audio
     rules: ReferenceRules
     grid: LatentGrid
 
     @property
     def videos(self) -> tuple[Footage, ...]:
-        return self.images.videos or ()
+        return self.media.videos or ()
 
     @property
-    def sounds(self) -> tuple[InputAudio, ...]:
-        return self.images.sounds or ()
+    def audios(self) -> tuple[InputAudio, ...]:
+        return self.media.sounds or ()
 
     def shape_of(self, footage: Footage) -> VideoShape:
         """Return the shape at which a video is read."""
         own = probe_footage(footage)
-        video = self.images.video
+        video = self.media.video
         frames = min(math.floor(own.seconds * video.frame_rate + 0.5), video.num_frames)
         return VideoShape(frames, *self._canvas(own.height, own.width), video.frame_rate)
 
@@ -90,11 +90,11 @@ class References:
 
     def seconds_of(self, medium: Footage | InputAudio) -> float:
         """Return the seconds of audio that are read; 0 for a silent video."""
-        return min(probe_audio(medium), self.images.video.seconds)
+        return min(probe_audio(medium), self.media.video.seconds)
 
     @property
     def audio_seconds(self) -> float:
-        return sum(map(self.seconds_of, (*self.videos, *self.sounds)))
+        return sum(map(self.seconds_of, (*self.videos, *self.audios)))
 
     @property
     def latent_tokens(self) -> int:
@@ -118,24 +118,24 @@ class References:
     @property
     def image_tokens(self) -> int:
         """Estimate the tokens that each encoder makes of the images. All get the same short side."""
-        aspects = (each.aspect or 1.0 for each in self.images.references)
+        aspects = (each.aspect or 1.0 for each in self.media.references)
         widths = (max(aspect, 1 / aspect, USUAL_ASPECT) / USUAL_ASPECT for aspect in aspects)
         return sum(round(width * self.rules.image_tokens) for width in widths)
 
     def check(self, *, max_tokens: int) -> None:
         """Raise InvalidRequestError for references that the model cannot read, or that are too many."""
-        counts = {IMAGES_FIELD: len(self.images.references), VIDEOS_FIELD: len(self.videos), AUDIOS_FIELD: len(self.sounds)}
+        counts = {IMAGES_FIELD: len(self.media.references), VIDEOS_FIELD: len(self.videos), AUDIOS_FIELD: len(self.audios)}
         if (count := sum(counts.values())) > self.rules.max_total:
             fields = f"{IMAGES_FIELD}, {VIDEOS_FIELD} and {AUDIOS_FIELD}"
             message = f"{fields} must be at most {self.rules.max_total} together, got {count}; leave some out"
             raise InvalidRequestError(message, field=IMAGES_FIELD)
-        for index, image in enumerate(self.images.references):
+        for index, image in enumerate(self.media.references):
             self._check_aspect(image.aspect, field=IMAGES_FIELD, index=index)
         for index, footage in enumerate(self.videos):
             own = probe_footage(footage)
             self._check_aspect(own.width / own.height, field=VIDEOS_FIELD, index=index)
             if self.seen_shape_of(footage).num_frames < MERGED_FRAMES:
-                minimum = (self.rules.encoder_frame_stride + 1) / self.images.video.frame_rate
+                minimum = (self.rules.encoder_frame_stride + 1) / self.media.video.frame_rate
                 way_out = f"send a longer video, or one of its frames in {IMAGES_FIELD}"
                 raise InvalidRequestError(
                     f"{VIDEOS_FIELD}.{index} must last {minimum:.2f} s, got {own.seconds:.2f} s; {way_out}", field=VIDEOS_FIELD
@@ -149,12 +149,12 @@ class References:
     def warnings(self) -> Iterator[str]:
         """Say which videos and audio clips are shorter, or together longer, than the model's makers support."""
         shortest, maximum = self.rules.trained_seconds
-        lengths = {VIDEOS_FIELD: [probe_footage(each).seconds for each in self.videos], AUDIOS_FIELD: [*map(probe_audio, self.sounds)]}
+        lengths = {VIDEOS_FIELD: [probe_footage(each).seconds for each in self.videos], AUDIOS_FIELD: [*map(probe_audio, self.audios)]}
         for field, seconds in lengths.items():
             for index, own in enumerate(seconds):
                 if round(own, 1) < shortest:
                     yield f"{field}.{index} lasts {own:.2f} s, and the model is made for {shortest:g} s or more; send a longer one"
-            if (total := sum(min(own, self.images.video.seconds) for own in seconds)) > maximum:
+            if (total := sum(min(own, self.media.video.seconds) for own in seconds)) > maximum:
                 yield f"{field}: {total:.1f} s are used in all, and the model is made for {maximum:g} s at most; shorten them"
 
     def _check_aspect(self, aspect: float | None, *, field: str, index: int) -> None:

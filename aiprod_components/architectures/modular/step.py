@@ -131,7 +131,7 @@ class Stepper:
 
     def _modulated(self, state: LoopState) -> AbstractContextManager[None]:
         modulations = getattr(self.transformer, "modulations", None)
-        return nullcontext() if modulations is None else modulations.given(state.fixed, step=state.done, loras=state.call.loras)
+        return nullcontext() if modulations is None else modulations.for_step(state.fixed, step=state.done, loras=state.call.loras)
 
     def _run_loop_step(self, state: LoopState) -> LoopState:
         # The blocks change schedulers, latents and the generator in place, and a step that fails may be taken again.

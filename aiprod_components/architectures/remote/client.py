@@ -38,16 +38,16 @@ MAX_LISTED_JOBS = 100  # jobs to list at once; FastVideo refuses a higher limit
 class Job:
     """A job on a remote server. `id` is empty until the server has responded to the request that creates the job.
 
-    `after` has the ids of the jobs that the server listed before this job was created, joined by commas. It is used only
+    `earlier_ids` has the ids of the jobs that the server listed before this job was created, joined by commas. It is used only
     for servers that mix up concurrent jobs, to check that this job ran alone (see `overlaps.py`).
     """
 
     server: str
     id: str = ""
-    after: str = ""
+    earlier_ids: str = ""
 
     def __str__(self) -> str:
-        return f"{self.server} {self.id} {self.after}".strip()
+        return f"{self.server} {self.id} {self.earlier_ids}".strip()
 
 
 @dataclass(frozen=True)

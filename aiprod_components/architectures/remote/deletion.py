@@ -52,7 +52,7 @@ class Deleter:
     def _try_delete(self, job: Job) -> bool:
         """Try to delete a job. Return True if no retry is needed: the job is deleted, or it must stay on the server."""
         try:
-            ran_alone = self._overlaps is None or self._overlaps.ran_alone(job.server, job.id, after=job.after)
+            ran_alone = self._overlaps is None or self._overlaps.ran_alone(job.server, job.id, earlier_ids=job.earlier_ids)
             if ran_alone is None:  # the job still runs, or the server does not respond
                 return False
             if not ran_alone:  # it overlapped another job, so it stays in the server's job list

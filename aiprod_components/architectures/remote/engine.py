@@ -140,15 +140,15 @@ class RemoteEngine:
     def _ask(self, server: str, call: RequestVideo, notes: Notes) -> Job | None:
         if not self._client.is_ready(server):
             return None
-        if (after := "" if self._overlaps is None else self._overlaps.idle_after(server)) is None:
+        if (earlier_ids := "" if self._overlaps is None else self._overlaps.list_if_idle(server)) is None:
             return None
         notes.write(str(Job(server)))
-        is_free = partial(self._overlaps.is_still_idle, server, after=after) if self._overlaps else lambda: True
+        is_free = partial(self._overlaps.is_still_idle, server, earlier_ids=earlier_ids) if self._overlaps else lambda: True
         if (created := self._client.create(server, call, is_free=is_free)) is None:
             with suppress(UnavailableError):  # a note of the next request takes its place
                 notes.write("")
             return None
-        job = Job(server, created, after)
+        job = Job(server, created, earlier_ids)
         try:
             notes.write(str(job))
         except UnavailableError:  # the first note is there, so nobody asks again
@@ -176,7 +176,9 @@ class RemoteEngine:
                 was_away = False
                 if status.percent < 100:
                     seen_at = time.monotonic()
-                elif (ran_alone := self._overlaps is None or self._overlaps.ran_alone(job.server, job.id, after=job.after)) is False:
+                elif (
+                    ran_alone := self._overlaps is None or self._overlaps.ran_alone(job.server, job.id, earlier_ids=job.earlier_ids)
+                ) is False:
                     log.warning("%s ran job %s beside another: its result is discarded; restart that server", job.server, job.id)
                     return RestartReason.OVERLAPPED
                 elif ran_alone and (data := self._collect(job, status)) is not None:

@@ -29,10 +29,10 @@ class Overlaps:
         self._checked: dict[str, set[str]] = {}
         self._alone = deque[tuple[str, str]](maxlen=MAX_LISTED_JOBS)  # (server, id) of jobs known to have run alone
 
-    def idle_after(self, server: str) -> str | None:
+    def list_if_idle(self, server: str) -> str | None:
         """If the server is idle, return the ids of its jobs, joined by commas. Return None if it is busy or unreachable.
 
-        Pass the result as `after` to `is_still_idle` and `ran_alone`. `ran_alone` checks that the new job directly
+        Pass the result as `earlier_ids` to `is_still_idle` and `ran_alone`. `ran_alone` checks that the new job directly
         follows one of these jobs. The newest id alone would not do, since that job may be deleted while the new job runs.
         """
         if (ids := self._ids_if_idle(server)) is None:
@@ -43,22 +43,22 @@ class Overlaps:
             time.sleep(CLOCK_SECONDS * random.uniform(1, 2))
         return ",".join(ids[-MAX_LISTED_JOBS:])
 
-    def is_still_idle(self, server: str, *, after: str) -> bool:
-        """Return whether no job has started since `idle_after`. Send the request right after this."""
+    def is_still_idle(self, server: str, *, earlier_ids: str) -> bool:
+        """Return whether no job has started since `list_if_idle`. Send the request right after this."""
         ids = self._ids_if_idle(server)
-        return ids is not None and ids[-1] in after.split(",")
+        return ids is not None and ids[-1] in earlier_ids.split(",")
 
-    def ran_alone(self, server: str, id: str, *, after: str) -> bool | None:
+    def ran_alone(self, server: str, id: str, *, earlier_ids: str) -> bool | None:
         """Return whether the job `id` had its server to itself. Return None if it still runs or the server does not respond.
 
-        `after` is what `idle_after` returned before the job was sent.
+        `earlier_ids` is what `list_if_idle` returned before the job was sent.
         """
         if (server, id) in self._alone:
             return True
         if (jobs := self._client.list_newest(server)) is None:
             return None
         ids = [NO_JOB, *(job.id for job in jobs)]
-        earlier = after.split(",")
+        earlier = earlier_ids.split(",")
         # The job must directly follow one of the earlier jobs. Otherwise another job has started in between.
         if id not in ids or ids[ids.index(id) - 1] not in earlier:
             return False

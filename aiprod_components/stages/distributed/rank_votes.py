@@ -14,7 +14,7 @@ import torch
 import torch.distributed as dist
 from torch import Tensor
 
-from aiprod_components.devices.out_of_memory import has_allocator_refused
+from aiprod_components.devices.out_of_memory import is_allocator_out_of_memory
 from aiprod_components.errors import AiprodError, HalfRefusalError, RankRefusalError
 from aiprod_components.stages.distributed.promised_exchanges import Exchange
 from aiprod_components.stages.distributed.subgroups import Subgroup, computing_subgroup, computing_with
@@ -86,7 +86,7 @@ def _work_and_vote[T](subgroup: Subgroup, work: Callable[[], T]) -> T:
         if type(error) in (RankMemoryError, RankRefusalError):  # all know it
             raise
         # Only the allocator's error is sure to come from outside an exchange. Loading a LoRA reports it as the cause of its own.
-        is_full = has_allocator_refused(error)
+        is_full = is_allocator_out_of_memory(error)
         if not is_full and not isinstance(error, AiprodError):
             raise
         _make_promised_exchanges()

@@ -237,7 +237,7 @@ class GPU:
         stages[stage_id] = [stages.get(stage_id), *self._loaded_networks]
         weights = {other: find_weights(stage, self._device) for other, stage in stages.items()}
         for fuser in {fuser for each in weights.values() for fuser in each.fusers} - weights[stage_id].fusers:
-            fuser.placed.drop()
+            fuser.device_cache.drop()
             self.copies.forget(fuser.take_changed_weights())
             drop_graphs(fuser.model)
         groups = group_by_users(weights)

@@ -121,7 +121,7 @@ def test_training_predicts_the_served_step_with_a_first_frame_and_a_reference(ar
     levels[:, :, 0] = 0
     audio = before.sound.x if family.makes_audio else None
     network = hooks_of(family).network(family, Placement(CPU))
-    velocity = network.predict(noisy, levels=levels, prompts=[prompt], video=VIDEO, reference=reference, sound=audio)
+    velocity = network.predict(noisy, levels=levels, prompts=[prompt], video=VIDEO, reference=reference, noisy_audio=audio)
 
     moved = as_tokens(noisy - stage.finish(after).video)
     if audio is not None:

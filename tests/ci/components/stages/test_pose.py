@@ -11,7 +11,7 @@ from aiprod.training.miniature.world.scenes import Scene, SceneObject
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import CheckpointError
 from aiprod_components.local import NoProgress
-from aiprod_components.media.control_images import draw_pose_of, draw_skeletons, find_main_thing
+from aiprod_components.media.control_images import draw_pose_of, draw_skeletons, segment_main_object
 from aiprod_components.media.output.encode import encode_mp4
 from aiprod_components.pipelines import parse_request
 from aiprod_components.tensors import Frames
@@ -69,7 +69,7 @@ def test_of_two_things_the_larger_one_has_the_pose():
         SceneObject("star", "blue", "big", "spins", "slowly", (0.2, 0.0)),
     )
     clip = render([Scene(things, "gray")], num_frames=5, height=64, width=64, frame_rate=16)
-    found, star = find_main_thing(clip.frames), clip.masks[0, :, 1]
+    found, star = segment_main_object(clip.frames), clip.masks[0, :, 1]
     assert (found & star).sum() / (found | star).sum() > 0.9
 
 

@@ -81,7 +81,7 @@ def test_weights_that_differ_where_no_sample_looks_are_not_shared(wan, monkeypat
     changed = bytearray(file.read_bytes())
     changed[-4] ^= 1
     file.write_bytes(changed)
-    monkeypatch.setattr(content, "sample_of_file", lambda _: "")
+    monkeypatch.setattr(content, "sampled_digest", lambda _: "")
     assert not one.equals(other, is_exact=True)
 
 

@@ -77,7 +77,7 @@ def test_a_pinned_frame_does_not_change_how_the_others_are_guided():
     free = torch.ones(1, 1, 3, 4, 4)
     free[:, :, 0] = 0
     for guidance in (EVERYTHING, Guidance(5.0, rescale=1.0), Guidance(5.0, projection=Projection(0.0, threshold=0.1, momentum=0.0))):
-        beside = combine(guidance, pinned, momentum=None, free=free > 0).denoised[:, :, 1:]
+        beside = combine(guidance, pinned, momentum=None, is_generated=free > 0).denoised[:, :, 1:]
         torch.testing.assert_close(beside, guided(guidance, every))
 
 

@@ -180,19 +180,19 @@ def overwrite(file: Path, place: int, size: int) -> None:
 
 def test_every_tensor_of_a_large_checkpoint_counts(checkpoint):
     file, begins = checkpoint
-    digests = {fingerprint.sample_of_file(file)}
+    digests = {fingerprint.sampled_digest(file)}
     for place in begins.values():
         overwrite(file, place + 10, 1)
-        digests.add(fingerprint.sample_of_file(file))
+        digests.add(fingerprint.sampled_digest(file))
     assert len(digests) == 1 + len(begins)
 
 
 @pytest.mark.parametrize("place", [3_000_000, 700_000_001, 1_990_000_000])
 def test_four_megabytes_count_anywhere_in_a_large_checkpoint(checkpoint, place):
     file, _ = checkpoint
-    before = fingerprint.sample_of_file(file)
+    before = fingerprint.sampled_digest(file)
     overwrite(file, place, 4_000_000)
-    assert fingerprint.sample_of_file(file) != before
+    assert fingerprint.sampled_digest(file) != before
 
 
 def test_the_fingerprint_covers_what_stages_execute(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):

@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from aiprod_components.lora.names import Half, find_halves, look_like_a_pair, stage_1_kind, steps_in_name
+from aiprod_components.lora.names import NoiseRangeGuess, guess_noise_ranges, look_like_a_pair, stage_1_kind, steps_in_name
 
 
 def noises(*names):
-    halves = find_halves(frozenset(names))
+    halves = guess_noise_ranges(frozenset(names))
     return [halves[name].noise for name in names]
 
 
@@ -38,7 +38,7 @@ def test_a_word_that_is_no_mark_by_itself_needs_a_partner():
     names = ("say_hi", "high_heels", "low_angle", "yellow_car", "thigh", "glow", "film_LoRA", "highres_fix", "lowres_fix", "x_h264")
     names += ("sky_high", "GetLow")
     assert set(noises(*names)) == {"both"}
-    assert find_halves(frozenset(("say_hi", "say_lo")))["say_hi"] == Half("high", partner="say_lo")
+    assert guess_noise_ranges(frozenset(("say_hi", "say_lo")))["say_hi"] == NoiseRangeGuess("high", partner="say_lo")
 
 
 @pytest.mark.parametrize("name", ["texas_2_step", "12steps_recovery", "dance-4-steps", "old_distillery", "lightning_storm"])

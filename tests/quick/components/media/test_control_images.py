@@ -3,7 +3,7 @@
 import pytest
 import torch
 
-from aiprod_components.media.control_images import TRACK_COLOURS, draw_nearness, draw_poses, draw_tracks, move_things, without_detail
+from aiprod_components.media.control_images import TRACK_COLOURS, draw_nearness, draw_poses, draw_tracks, move_objects, without_detail
 from aiprod_components.values import VideoShape
 
 VIDEO = VideoShape(5, 64, 96, 16.0)
@@ -36,11 +36,11 @@ def test_a_thing_of_an_image_is_moved_and_leaves_its_ground_behind(target: tuple
     ground = torch.linspace(40, 80, 96).round().to(torch.uint8)[None, :, None].repeat(64, 1, 3)
     image = ground.clone()
     image[28:36, 16:24] = torch.tensor([250, 20, 20], dtype=torch.uint8)
-    moved = move_things(image, [((0, 20.0, 32.0), (8, *target))], frame=8)
+    moved = move_objects(image, [((0, 20.0, 32.0), (8, *target))], frame=8)
     assert (moved[28:36, 16:24].int() - ground[28:36, 16:24]).abs().max() < 12
     y, x = round(target[1]), round(target[0])
     assert (moved[max(y - 3, 0) : y + 3, x - 3 : x + 3, 0] > 240).all()
-    assert torch.equal(move_things(image, [((0, 20.0, 32.0), (8, *target))], frame=0)[28:36, 16:24], image[28:36, 16:24])
+    assert torch.equal(move_objects(image, [((0, 20.0, 32.0), (8, *target))], frame=0)[28:36, 16:24], image[28:36, 16:24])
 
 
 def test_a_pose_is_a_disc_in_the_middle_and_a_line_to_the_tip():

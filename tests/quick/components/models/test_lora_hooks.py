@@ -1,4 +1,4 @@
-"""The lean ways of applying a LoRA are as exact as the plain one, and leave nothing behind."""
+"""The ways of applying a LoRA that save memory bandwidth are as exact as the plain one, and leave nothing behind."""
 
 import pytest
 import torch
@@ -24,21 +24,21 @@ def layer_and_lora(dtype, *, size):
 @pytest.mark.parametrize("tokens", [WIDTH // 2, 2 * WIDTH])
 @pytest.mark.parametrize(("dtype", "size"), [(torch.float32, 0.1), (torch.bfloat16, 0.1), (torch.bfloat16, 0.003)])
 def test_the_lean_ways_are_as_near_to_float64_as_the_plain_one(tokens, dtype, size):
-    def error(*, lean):
+    def error(*, saves_bandwidth):
         network, lora = layer_and_lora(dtype, size=size)
         x = torch.randn(1, tokens, WIDTH).to(dtype)
         weight = network[0].weight.double() + 0.7 * lora.factors["0"].delta()
         exact = F.linear(x.double(), weight, network[0].bias.double() + 0.7 * lora.others[0][1].bias)
-        with LoraFuser(network, lean=lean).apply_unfused([(lora, [0.7])]):
+        with LoraFuser(network, saves_bandwidth=saves_bandwidth).apply_unfused([(lora, [0.7])]):
             return (network(x) - exact).norm()
 
-    assert error(lean=True) < 1.1 * error(lean=False)
+    assert error(saves_bandwidth=True) < 1.1 * error(saves_bandwidth=False)
 
 
 def test_a_call_that_fails_leaves_the_layer_its_own_weight():
     network, lora = layer_and_lora(torch.float32, size=0.1)
     x = torch.randn(2 * WIDTH, WIDTH)
     expected = network(x)
-    with pytest.raises(RuntimeError), LoraFuser(network, lean=True).apply_unfused([(lora, [1.0])]):
+    with pytest.raises(RuntimeError), LoraFuser(network, saves_bandwidth=True).apply_unfused([(lora, [1.0])]):
         network(x.double())
     assert torch.equal(network(x), expected)

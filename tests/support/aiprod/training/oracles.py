@@ -195,13 +195,13 @@ def tuning(folder, error=0.0, *, clean=LATENTS[:1], mask=None, asked=None, audio
     With `audio_error`, the clip has audio.
     """
 
-    def predict(noisy, *, levels, sound, **_):
+    def predict(noisy, *, levels, noisy_audio, **_):
         if asked is not None:
             asked.append((noisy, levels))
         of_video = as_tokens(true_velocity(noisy, levels, clean) + error)
-        if sound is None:
+        if noisy_audio is None:
             return of_video
-        return torch.cat([of_video, true_velocity(sound, levels[:, :, -1, :1, 0], audio) + audio_error], dim=1)
+        return torch.cat([of_video, true_velocity(noisy_audio, levels[:, :, -1, :1, 0], audio) + audio_error], dim=1)
 
     family = make_family("aiprod", weights=str(folder))
     audio = noise(1, family.grid.audio_tokens_of(VIDEO), CHANNELS, seed=106)

@@ -41,7 +41,9 @@ def answer(network: LTX2Network, *, with_sound: bool = False) -> torch.Tensor:
     prompt = PromptEmbeds(embeds, torch.ones(1, 8, dtype=torch.bool), audio_embeds=audio_embeds)
     audio = torch.randn(1, 18, 128, generator=generator) if with_sound else None
     with torch.no_grad():
-        return network.predict(noisy, levels=torch.full((1, 1, 3, 2, 2), 0.7), prompts=[prompt], video=VIDEO, reference=None, sound=audio)
+        return network.predict(
+            noisy, levels=torch.full((1, 1, 3, 2, 2), 0.7), prompts=[prompt], video=VIDEO, reference=None, noisy_audio=audio
+        )
 
 
 @pytest.mark.parametrize("control", [pytest.param(None, marks=pytest.mark.slow), "canny"])

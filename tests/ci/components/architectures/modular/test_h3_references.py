@@ -158,7 +158,7 @@ def test_a_phones_video_is_read_upright_at_the_models_rates(model):
     frames[:, :54, :96] = (255, 0, 0)  # a player turns this corner to the upper right
     phone = clip(frames, fps=30, turned=-90, sound=tone(2, rate=44_100, channels=1), rate=44_100, codecs=("libx264", "aac"))
     call = call_of(planned(model, {VIDEOS: [phone]}).plan, "pictures")
-    (read,) = model.stages["vae_encoder"].prepare(call, NoProgress()).made["normalized_references"]
+    (read,) = model.stages["vae_encoder"].prepare(call, NoProgress()).outputs["normalized_references"]
 
     assert read.frames.shape == (48, 128, 64, 3)
     assert np.abs(read.frames[:, 20, 50].astype(int) - (255, 0, 0)).max() < 8
@@ -182,14 +182,14 @@ def test_a_video_stays_on_its_canvas_where_that_has_another(model):
     (height, width), again = (resolve_canvas_size(*sides, 32, 64, 64 * 128) for sides in ((140, 50), (160, 64)))
     assert (height, width) == (64, 160) != again
     call = call_of(planned(model, {VIDEOS: [clip(moving(13, height=50, width=140))]}).plan, "pictures")
-    (read,) = model.stages["vae_encoder"].prepare(call, NoProgress()).made["normalized_references"]
+    (read,) = model.stages["vae_encoder"].prepare(call, NoProgress()).outputs["normalized_references"]
     assert read.frames.shape == (13, height, width, 3)
 
 
 @pytest.mark.slow
 def test_a_video_of_4_to_1_is_read_where_its_canvas_is_wider(model):
     call = call_of(planned(model, {VIDEOS: [clip(moving(13, height=24, width=96))]}).plan, "pictures")
-    (read,) = model.stages["vae_encoder"].prepare(call, NoProgress()).made["normalized_references"]
+    (read,) = model.stages["vae_encoder"].prepare(call, NoProgress()).outputs["normalized_references"]
     assert read.frames.shape[1:3] == resolve_canvas_size(96, 24, 32, 64, 64 * 128) == (32, 192)
 
 
@@ -198,7 +198,7 @@ def test_prices_and_prepared_bytes_are_those_of_what_is_made(model):
     text, media = call_of(plan, "prompt"), call_of(plan, "pictures")
     stage = model.stages["vae_encoder"]
     prepared = stage.prepare(media, NoProgress())
-    held = [each for reference in prepared.made["normalized_references"] for each in vars(reference).values()]
+    held = [each for reference in prepared.outputs["normalized_references"] for each in vars(reference).values()]
     assert stage.prepared_bytes(media) == sum(getattr(each, "nbytes", 0) for each in held)
 
     made = stage.run(prepared, NoProgress()).open(CPU)[1]

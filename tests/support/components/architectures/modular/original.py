@@ -27,7 +27,7 @@ def load_processor(folder, tokenizer):
 
 def load_original(folder, dtype=torch.float32):
     pipeline = ModularPipeline.from_pretrained(str(folder))
-    names = [*H3.networks, *H3.loop.schedulers, "tokenizer"]
+    names = [*H3.networks, *H3.loop.scheduler_classes, "tokenizer"]
     pipeline.load_components(names, pretrained_model_name_or_path=str(folder), dtype=dtype)
     pipeline.update_components(processor=load_processor(folder, pipeline.tokenizer))
     pipeline.set_progress_bar_config(disable=True)

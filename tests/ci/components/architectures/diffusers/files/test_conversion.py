@@ -116,7 +116,7 @@ def test_a_fused_lora_is_kept_until_its_file_changes(cache, tmp_path):
         expected = by_the_library(family, "transformer")
         for name, pair in family.load_lora(file).factors.items():
             layer = expected.get_submodule(name)
-            layer.weight += pair.placed(layer, torch.Tensor.bfloat16).delta().bfloat16()
+            layer.weight += pair.to_device(layer, torch.Tensor.bfloat16).delta().bfloat16()
         for _ in range(2):
             fused, is_fused = load_transformer(family, "transformer", lora="distilled", device=CPU)
             assert is_fused and bits(fused) == bits(expected)

@@ -63,7 +63,7 @@ def test_latents_are_those_of_the_widened_weights_also_with_a_lora(args, wan, fi
 def test_dora_takes_its_lengths_from_the_widened_weight(wan, files):
     layers = [load_part(Served(wan, **each).family, "transformer").blocks[0].attn1.to_q for each in files]
     change = Decomposed(Difference(torch.ones_like(layers[1].weight)), torch.ones(1, layers[1].in_features))
-    torch.testing.assert_close(*(change.placed(layer, torch.clone).lengths for layer in layers))
+    torch.testing.assert_close(*(change.to_device(layer, torch.clone).lengths for layer in layers))
 
 
 @pytest.mark.parametrize("precision", ["float32", "float8"])

@@ -20,7 +20,7 @@ from aiprod_components.calls import LoraUse
 from aiprod_components.errors import InvalidRequestError, WeightsChangedError
 from aiprod_components.local import run_plan
 from aiprod_components.lora.fuser import LoraFuser
-from aiprod_components.lora.names import find_halves, steps_in_name
+from aiprod_components.lora.names import guess_noise_ranges, steps_in_name
 from aiprod_components.plan import identify
 from aiprod_components.stages.stage_loras import StageLoras
 from deployments.messages.receipts import applied_loras
@@ -242,7 +242,7 @@ def test_layers_of_another_version_are_skipped_on_request_and_those_of_another_m
 )
 def test_a_name_is_read_by_whole_words(name, noise, steps):
     file = Path(f"/absent/{name}.safetensors")
-    assert (find_halves(frozenset([file.stem]))[file.stem].noise, steps_in_name(file)) == (noise, steps)
+    assert (guess_noise_ranges(frozenset([file.stem]))[file.stem].noise, steps_in_name(file)) == (noise, steps)
 
 
 def test_naming_the_four_step_pair_gives_four_passes_each_through_its_own_transformer(folder_of, tmp_path):
