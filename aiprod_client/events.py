@@ -27,11 +27,11 @@ log = logging.getLogger("aiprod_client")
 
 # Which events the caller needs. "changes" is each change of the job's state, "previews" adds preview images, and
 # "end" is only the final state. The server has less work if the caller needs fewer events.
-Detail = Literal["previews", "changes", "end"]
+WantedEvents = Literal["previews", "changes", "end"]
 
 
 async def follow(
-    connection: Connection, video: str | VideoJob, *, wanted: Detail, deadline: Deadline = NO_DEADLINE, patience: float = 0.0
+    connection: Connection, video: str | VideoJob, *, wanted: WantedEvents, deadline: Deadline = NO_DEADLINE, patience: float = 0.0
 ) -> AsyncGenerator[Event, None]:
     """Yield each change of a job once. The last event has the job's final status.
 
@@ -70,7 +70,7 @@ def is_server_down(error: AiprodClientError) -> bool:
 
 
 async def _follow_until_outage(
-    connection: Connection, video: str | VideoJob, *, wanted: Detail, deadline: Deadline
+    connection: Connection, video: str | VideoJob, *, wanted: WantedEvents, deadline: Deadline
 ) -> AsyncGenerator[Event, None]:
     """Yield events until one has a final status; the same state may come again. Raises AiprodClientError when repeating does not help."""
     last: VideoJob | None = None

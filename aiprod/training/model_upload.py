@@ -24,7 +24,7 @@ from aiprod_components.models.text.token_counts import BYTES
 from aiprod_components.models.tiny_decoder_file import TINY_DECODER_FILE
 
 MODEL_CARD_FILE = "README.md"  # the model card; training writes it last, so it marks a finished model
-PLACEHOLDER = b"USER/NAME"  # stands for the repository's name in the model card
+REPOSITORY_PLACEHOLDER = b"USER/NAME"  # stands for the repository's name in the model card
 # Glob patterns of what is uploaded besides the networks and samples: the model's description, its table for step
 # skipping, its tiny decoder, its LoRAs and its tokenizer.
 OTHER_FILE_PATTERNS = (MODEL_FILE, MAGNITUDES_FILE, TINY_DECODER_FILE, *LORA_FILES, *TOKENIZER_FILES)
@@ -57,7 +57,7 @@ def model_files(folder: Path, *, repository: str) -> dict[str, Path | bytes]:
         )
     _check_tokenizer(family, folder)
     others = sorted(file for pattern in OTHER_FILE_PATTERNS for file in list_matches(folder, pattern))
-    model_card = (folder / MODEL_CARD_FILE).read_bytes().replace(PLACEHOLDER, repository.encode())
+    model_card = (folder / MODEL_CARD_FILE).read_bytes().replace(REPOSITORY_PLACEHOLDER, repository.encode())
     # Upload only the samples that the model card links to.
     samples = [file for file in sorted(folder.glob("samples/*.mp4")) if os.fsencode(f"samples/{file.name}") in model_card]
     files = [file for file in (*_network_files(family, folder), *others, *samples) if is_file(file) and not file.name.startswith(".")]

@@ -38,7 +38,7 @@ class PartToTrain:
 
 
 @dataclass(frozen=True)
-class Training:
+class PlannedTraining:
     """Holds a planned run, in a form that can be sent to worker processes."""
 
     name: str
@@ -75,6 +75,6 @@ class Training:
                 part.folder.mkdir(parents=True, exist_ok=True)
                 if done := saved_step(part.folder):
                     watcher.say(f"{part.title} resumes from step {done} of {part.steps}")
-                part.train(trackers.observer(part.name, earlier_steps=part.earlier_steps), watcher.counted(part.title, part.steps))
+                part.train(trackers.observer(part.name, earlier_steps=part.earlier_steps), watcher.progress_bar(part.title, part.steps))
                 gc.collect()  # hooks hold their networks in cycles
                 wait_for_all()

@@ -53,7 +53,7 @@ class HangReporter:
         self._watcher.warn(text)
 
     @contextmanager
-    def counted(self, what: str, total: int) -> Iterator[Callable[[int], None]]:
+    def progress_bar(self, what: str, total: int) -> Iterator[Callable[[int], None]]:
         count = _ProgressCounter(self._silent_seconds)
         ended = threading.Event()
 
@@ -72,7 +72,7 @@ class HangReporter:
 
         threading.Thread(target=report, name="hang reporter", daemon=True).start()
         try:
-            with self._watcher.counted(what, total) as show:
+            with self._watcher.progress_bar(what, total) as show:
                 yield watch
         finally:
             ended.set()

@@ -55,7 +55,7 @@ def compare(thresholds: Sequence[float], *, count: int) -> list[dict[str, Any]]:
     for index, scene in enumerate(held_out_scenes(count)):
         first = index % len(trials)  # each is the first as often as the others
         for trial in trials[first:] + trials[:first]:
-            trial.samples.append(trial.examiner.ask(scene, index))
+            trial.samples.append(trial.examiner.generate_and_judge(scene, index))
         sys.stderr.write(f"{index + 1} of {count} prompts\n")
     return [trial.figures(trials[0]) for trial in trials]
 

@@ -65,7 +65,7 @@ def main() -> None:
         unseen = pieces.cut(pixels.HELD_OUT_SPANS, rng, begin=0.8, end=1.0)
         user_settings = {"new_model": "tiny", "data": "", "output": "", "steps": options.steps, "seed": seed, "threads": 1}
         recipe = apply_user_settings(default_fields("tiny", {}), user_settings, chosen=())
-        source = CropSource(pieces, trained, unseen, recipe.sized.vae_crop, recipe.parts["vae"].rows, 0.3, windows_a_span=windows)
+        source = CropSource(pieces, trained, unseen, recipe.preset.vae_crop, recipe.parts["vae"].micro_batch, 0.3, windows_a_span=windows)
         with tempfile.TemporaryDirectory() as scratch, patch.object(pixels, "max_cached_spans", return_value=POOL):
             workspace = Workspace("aiprod", Path(scratch), Path(scratch))
             objective = VAEObjective(vae_recipe(recipe, "vae"), workspace, source, varied=replace(source, windows_a_span=fitted))

@@ -70,7 +70,7 @@ class Unwatched:
         pass
 
     @contextmanager
-    def counted(self, what: str, total: int) -> Iterator[Callable[[int], None]]:
+    def progress_bar(self, what: str, total: int) -> Iterator[Callable[[int], None]]:
         yield lambda done: None
 
 

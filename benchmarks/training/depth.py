@@ -18,7 +18,7 @@ import torch
 from torch import Tensor
 
 from aiprod.training.objectives.base import RecipeSchedule, Workspace
-from aiprod.training.objectives.flow import FlowObjective, FlowRecipe, Given
+from aiprod.training.objectives.flow import ConditioningProbabilities, FlowObjective, FlowRecipe
 from aiprod.training.objectives.least_squares import principal_components
 from aiprod.training.objectives.prompts import context_of
 from aiprod.training.pretrain.design import RECOMMENDED
@@ -88,7 +88,7 @@ def _window(film: Frames, rng: random.Random) -> Frames:
 class RandomPrompts:
     """A stand-in for the text encoder, with fixed random embeds for each caption."""
 
-    learnt = None
+    trainable_layers = None
 
     def __init__(self) -> None:
         generator = torch.Generator().manual_seed(0)
@@ -106,7 +106,7 @@ def recipe_of(model: BackboneConfig, *, steps: int, seed: int) -> FlowRecipe:
         model=model,
         start_from=None,
         sigmas=SPECIFIED.sigmas,
-        given=Given(first=0, beginning=0, stills=0),
+        given=ConditioningProbabilities(first=0, beginning=0, stills=0),
         schedule=RecipeSchedule(steps=steps, learning_rate=rate, warmup=0.03),
         optimizer=SPECIFIED.optimizer,
         precision="float32",

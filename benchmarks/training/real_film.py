@@ -42,7 +42,7 @@ def measure_run(run: ModelRun, films: Path) -> dict[str, Any]:
     examiner, reader = Examiner(run.output, device=CPU), FrameReader([*run.footage.trained, *run.footage.held_out])
     read = partial(read_stretched, width=run.recipe.size.width, height=run.recipe.size.height)
     unseen = {name: read(films / name) for name in HELD_OUT}
-    linear = fit_linear_code([read(films / name) for name in FITTED], channels=run.recipe.sized.vae.latent_channels)
+    linear = fit_linear_code([read(films / name) for name in FITTED], channels=run.recipe.preset.vae.latent_channels)
     rate, length = run.recipe.size.frame_rate, run.recipe.size.num_frames
     vae = {
         name: {

@@ -36,7 +36,7 @@ from aiprod.training.objectives.upsampler import UpsamplerObjective
 from aiprod.training.objectives.vae import VAEObjective
 from aiprod.training.pretrain.part_objectives import AUDIO_LATENTS, FULL_RESOLUTION_TOKEN_FACTOR
 from aiprod.training.pretrain.part_recipes import RECIPES
-from aiprod.training.pretrain.parts import CAMERAS, OPTIONAL_CONTROLS, PHASES
+from aiprod.training.pretrain.parts import CAMERA_PARTS, OPTIONAL_CONTROLS, PHASES
 from aiprod.training.pretrain.recipe import ModelRecipe
 from aiprod.training.pretrain.sizes import Crop
 from aiprod.training.pretrain.sources import PairSource
@@ -160,7 +160,7 @@ class SameBatches:
 @dataclass(frozen=True)
 class ZeroPrompts:
     width: int
-    learnt: nn.Module | None = None
+    trainable_layers: nn.Module | None = None
 
     def encode(self, texts: list[str], *, video: VideoShape) -> Context:
         mask = torch.ones(len(texts), CAPTION_TOKENS, dtype=torch.bool, device=META)
@@ -187,7 +187,7 @@ def count_part(recipe: ModelRecipe, part: str, folder: Path, *, to_the_end: bool
 
     `to_the_end`, the part is also saved, measured on a held-out batch, and written.
     """
-    has_larger_halves = part in PHASES and recipe.parts[part].rows > 1 and not to_the_end
+    has_larger_halves = part in PHASES and recipe.parts[part].micro_batch > 1 and not to_the_end
     counts = [_count(recipe, part, folder, to_the_end=to_the_end, is_half=is_half) for is_half in {False, has_larger_halves}]
     return max(counts, key=lambda counted: counted.peak)
 
@@ -195,7 +195,7 @@ def count_part(recipe: ModelRecipe, part: str, folder: Path, *, to_the_end: bool
 def _count(recipe: ModelRecipe, part: str, folder: Path, *, to_the_end: bool, is_half: bool) -> Counted:
     gc.collect()  # the networks of the last count
     settings = recipe.parts[part]
-    short = settings.model_copy(update={"steps": 2 if to_the_end else 3, "batch": min(settings.batch, 2 * settings.rows)})
+    short = settings.model_copy(update={"steps": 2 if to_the_end else 3, "batch": min(settings.batch, 2 * settings.micro_batch)})
     recipe = recipe.model_copy(update={"device": "meta", "parts": {**recipe.parts, part: short}, "save_every_seconds": 1e9})
     flops = list[float]()
 
@@ -215,7 +215,7 @@ def _count(recipe: ModelRecipe, part: str, folder: Path, *, to_the_end: bool, is
 @contextmanager
 def _without_weights(recipe: ModelRecipe) -> Iterator[None]:
     """Build networks on the meta device instead of reading them, and fit no linear code: that needs numbers."""
-    size = recipe.sized
+    size = recipe.preset
     configs = (size.vae, size.backbone, size.upsampler, size.audio_vae, size.sound_stream)
 
     def load(kind: Callable[[Any], nn.Module], config_class: type, path: Path) -> nn.Module:
@@ -233,7 +233,7 @@ def _without_weights(recipe: ModelRecipe) -> Iterator[None]:
 
 def _objective(recipe: ModelRecipe, part: str, workspace: Workspace, *, is_half: bool) -> Any:
     """Make the objective of a part as a run does, with stand-ins for the footage. A phase gets clips of one of its two sizes."""
-    size, own, rows = recipe.sized, RECIPES[part](recipe, part), recipe.parts[part].rows
+    size, own, rows = recipe.preset, RECIPES[part](recipe, part), recipe.parts[part].micro_batch
     full = ZeroClips(recipe.video, rows, size.vae.latent_channels)
     half = replace(full, video=replace(full.video, width=full.video.width // 2, height=full.video.height // 2))
     halves, prompts = SameBatches([half]), ZeroPrompts(size.backbone.text_width)
@@ -267,7 +267,7 @@ def _objective(recipe: ModelRecipe, part: str, workspace: Workspace, *, is_half:
             guidance_scale=2,
             cache=workspace.output,
         ),
-        **dict.fromkeys(("canny", "flow", *OPTIONAL_CONTROLS, *CAMERAS), lambda: flow(half)),
+        **dict.fromkeys(("canny", "flow", *OPTIONAL_CONTROLS, *CAMERA_PARTS), lambda: flow(half)),
         "audio_vae": lambda: AudioVAEObjective(own, workspace, pieces),
         "vocoder": lambda: VocoderObjective(own, workspace, pieces),
         **dict.fromkeys(("sound", "listening"), lambda: AudioStreamObjective(own, workspace, halves, prompts)),

@@ -54,7 +54,7 @@ def counted(what: str, total: int) -> Iterator[Callable[[int], None]]:
 class TerminalWatcher:
     """Shows the messages and progress bars of a training run on stderr."""
 
-    counted = staticmethod(counted)
+    progress_bar = staticmethod(counted)
 
     def say(self, text: str) -> None:
         err.say(text)

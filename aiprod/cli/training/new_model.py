@@ -83,7 +83,7 @@ def _plan_without_clips(source: Path, overrides: dict[str, Any], *, parts: Seque
 
 
 def _title(recipe: "ModelRecipe") -> str:
-    return f"{recipe.sized.model.title}, {recipe.video.describe()} at {recipe.size.frame_rate:g} a second"
+    return f"{recipe.preset.model.title}, {recipe.video.describe()} at {recipe.size.frame_rate:g} a second"
 
 
 def _print_plan(

@@ -313,7 +313,7 @@ def _show(run: "Run") -> None:
         *(("begins with", lora) for lora in recipe.from_lora),
         ("steps", f"{recipe.steps} with {_count(of_step, 'clip')}{for_noises}, so {seen}"),
         ("memory", ", ".join([f"about {memory} on {recipe.device}", *(way for way, is_chosen in ways.items() if is_chosen)])),
-        ("time", f"about {format_duration(run.needs.seconds)}, samples not counted, on {run.needs.timed_on}"),
+        ("time", f"about {format_duration(run.needs.seconds)}, samples not counted, on {run.needs.device_name}"),
         ("folder", str(run.folder)),
     ]
     facts += [("caption", caption) for clip in run.used for caption in clip.row.captions][:SHOWN_CAPTIONS]

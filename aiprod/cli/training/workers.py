@@ -10,7 +10,7 @@ from aiprod.cli.serving.local_server import private_cluster_environment
 if TYPE_CHECKING:
     from aiprod.training.data.shards import MapShards
     from aiprod.training.finetune.dataset import Watcher
-    from aiprod.training.runs import Training
+    from aiprod.training.runs import PlannedTraining
 
 Workers = Annotated[
     int | None,
@@ -18,7 +18,7 @@ Workers = Annotated[
 ]
 
 
-def train_on(workers: int, training: "Training", watcher: "Watcher") -> None:
+def train_on(workers: int, training: "PlannedTraining", watcher: "Watcher") -> None:
     """Train those networks of a training run that are not finished yet: in this process if `workers` is 1, otherwise on Ray.
 
     The run's folder is locked meanwhile.

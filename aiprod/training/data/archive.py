@@ -128,7 +128,7 @@ class _SplitTask:
         for left in name_clip(1).parent.glob(f".{glob.escape(Path(record.prefix).name)}-[0-9][0-9][0-9][0-9].mp4.*.partial"):
             left.unlink(missing_ok=True)
         try:
-            outcome = split_video(self.film, name_clip, longest=record.longest, side=record.side, watch=watch)
+            outcome = split_video(self.film, name_clip, max_seconds=record.longest, max_side=record.side, watch=watch)
         except InvalidMediaError as error:
             clips = list(takewhile(exists, map(name_clip, count(1))))
             if not clips:

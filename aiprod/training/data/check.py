@@ -160,7 +160,7 @@ def _check(row: Row, seen: Inspections, buckets: Sequence[VideoShape], *, needs_
             return replace(clip, reason=f"has a {kind} that is too short: {other.info.seconds:.2f} s")
         digests[kind] = other.digest
         videos += [other.info] if other.info.num_frames > 1 else []
-    clip = replace(clip, bucket=bucket, companion_digests=digests, images=inspection.images)
+    clip = replace(clip, bucket=bucket, companion_digests=digests, images=inspection.thumbnails)
     if in_spans and bucket.num_frames > 1 and not is_too_long(clip):
         frames = min(count_frames_at_rate(info, bucket.frame_rate) for info in videos) - 1  # the last one may be missing
         clip = replace(clip, starts=span_starts(max(frames, bucket.num_frames), length=bucket.num_frames))

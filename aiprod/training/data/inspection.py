@@ -26,7 +26,7 @@ from aiprod_components.media.films import FrameCallback, VideoFileInfo, scan_vid
 from aiprod_components.values import VideoShape
 
 THUMBNAIL_SIDE = 160  # frames are shrunk to thumbnails for the analysis; this is their longer side, in pixels
-SHEET_IMAGES = 4  # thumbnails per clip on the contact sheet, an overview image of all clips
+THUMBNAILS_PER_CLIP = 4  # thumbnails per clip on the contact sheet, an overview image of all clips
 
 Pixels = UInt8[np.ndarray, "h w 3"]
 
@@ -41,7 +41,7 @@ class Inspection:
     digest: str  # hash of the file's content
     info: VideoFileInfo  # the file's properties: size, duration, frame rate
     cuts: tuple[float, ...] = ()  # times of the scene cuts, in seconds
-    images: tuple[Pixels, ...] = ()  # thumbnails for the contact sheet
+    thumbnails: tuple[Pixels, ...] = ()  # for the contact sheet
     has_bars: bool = False  # black bars at the borders
     is_blank: bool = False
 
@@ -151,5 +151,5 @@ def _read_cached_inspection(digest: str, inspection_cache: Path | None) -> Inspe
 
 
 def _pick_evenly(images: Sequence[Pixels]) -> tuple[Pixels, ...]:
-    chosen = dict.fromkeys(np.linspace(0, len(images) - 1, SHEET_IMAGES).round().astype(int).tolist()) if images else ()
+    chosen = dict.fromkeys(np.linspace(0, len(images) - 1, THUMBNAILS_PER_CLIP).round().astype(int).tolist()) if images else ()
     return tuple(images[index] for index in chosen)

@@ -46,18 +46,18 @@ class Prefetcher[R]:
 
     def __init__(self, draw: Callable[[int], R]) -> None:
         self._draw = draw
-        self._coming: Iterator[tuple[int, Future[R]]] = iter(())  # the prefetched batches by number; empty outside `ahead`
+        self._prefetched: Iterator[tuple[int, Future[R]]] = iter(())  # the prefetched batches by number; empty outside `ahead`
 
     @contextmanager
     def ahead(self, numbers: Iterable[int], *, threads: int) -> Iterator[None]:
         """Build these batches in the background. Inside the `with` block, call `take` with the numbers in the same order."""
         try:
-            with prefetching(self._draw, numbers, threads=threads) as self._coming:
+            with prefetching(self._draw, numbers, threads=threads) as self._prefetched:
                 yield
         finally:
-            self._coming = iter(())
+            self._prefetched = iter(())
 
     def take(self, number: int) -> R:
         """Return a batch, or raise what drawing it has raised."""
-        drawn = next((future for each, future in self._coming if each == number), None)
+        drawn = next((future for each, future in self._prefetched if each == number), None)
         return self._draw(number) if drawn is None else drawn.result()

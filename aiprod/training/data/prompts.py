@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from aiprod.training.data.rows import Row, normalize_caption
-from aiprod.training.data.triggers import PLACEHOLDER, with_trigger
+from aiprod.training.data.triggers import TRIGGER_PLACEHOLDER, with_trigger
 from aiprod_components.families.base import Family
 
 
@@ -68,5 +68,5 @@ def _notes(caption: str, prompt: str, family: Family) -> Iterator[str]:
         yield f"its caption is too long: {size} bytes, and {family.name} takes {maximum}; the first {prompt_size} are trained"
     if truncation := family.truncation(prompt):
         yield f"the end of its caption is not read: {truncation}"
-    if PLACEHOLDER.search(prompt):
+    if TRIGGER_PLACEHOLDER.search(prompt):
         yield "its caption has [trigger], which `aiprod train --trigger WORD` replaces"

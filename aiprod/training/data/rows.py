@@ -33,7 +33,7 @@ from aiprod.training.data.layout import (
     find_namesake_folders,
 )
 from aiprod.training.data.parts import PART_COLUMNS
-from aiprod.training.data.translations import ENDING, read_translations
+from aiprod.training.data.translations import TRANSLATIONS_ENDING, read_translations
 from aiprod_components.errors import EncodingError, InvalidRequestError, shown
 from aiprod_components.files.generated import is_generated
 from aiprod_components.files.presence import exists, is_dir
@@ -221,7 +221,7 @@ def _may_be_table(file: Path, folders: FileFinder) -> bool:
     if file.suffix.lower() not in (*TABLE_ENDINGS, *UNSUPPORTED_TABLE_ENDINGS) and file.name.lower() not in TEXT_TABLES:
         return False
     has_clip = any(clip.suffix.lower() in MEDIA_ENDINGS for clip in folders.namesakes(file.parent, file.stem))
-    return not has_clip and not file.name.endswith(ENDING)
+    return not has_clip and not file.name.endswith(TRANSLATIONS_ENDING)
 
 
 def _describes_its_folder(file: Path, folders: FileFinder) -> bool:
@@ -286,7 +286,7 @@ def _with_other_captions(rows: Sequence[Row], root: Path, folders: FileFinder) -
 
 def _with_translations(row: Row, folders: FileFinder) -> Row:
     """Give a row the translations beside its clip, unless its caption has changed since."""
-    if not row.caption or (file := folders.find(row.video.parent, row.video.name + ENDING)) is None:
+    if not row.caption or (file := folders.find(row.video.parent, row.video.name + TRANSLATIONS_ENDING)) is None:
         return row
     try:
         found = read_translations(file)

@@ -50,11 +50,11 @@ class Piece:
 
 
 class SceneSplitter:
-    """Divides each scene into pieces of `longest` seconds and a shorter last piece. `spool` is an empty temporary file."""
+    """Divides each scene into pieces of `max_seconds` seconds and a shorter last piece. `spool` is an empty temporary file."""
 
-    def __init__(self, spool: BinaryIO, *, longest: float) -> None:
+    def __init__(self, spool: BinaryIO, *, max_seconds: float) -> None:
         self._spool = spool.fileno()
-        self._longest = longest
+        self._max_seconds = max_seconds
         self._finder = CutFinder()
         self._waiting = deque[SpooledFrame]()  # the frames that belong to no piece yet
         self._free = list[int]()  # slots of the spool file that can be reused
@@ -68,7 +68,7 @@ class SceneSplitter:
         small = _small_image(frame.planes)
         self._finder.add_frame(frame.at, small)
         self._waiting.append(SpooledFrame(frame.at, self._store(frame.planes), is_blank(small)))
-        while len(self._waiting) > LOOKAHEAD_FRAMES and self._is_known(self._waiting[0].at + self._longest):
+        while len(self._waiting) > LOOKAHEAD_FRAMES and self._is_known(self._waiting[0].at + self._max_seconds):
             yield from self._take()
 
     def end(self) -> Iterator[Piece]:
@@ -101,7 +101,7 @@ class SceneSplitter:
     def _take(self) -> Iterator[Piece]:
         begin = self._waiting[0].at
         cut = next((at for at in self._finder.cuts if at > begin), np.inf)
-        full = begin + self._longest - 0.002  # containers round times to milliseconds
+        full = begin + self._max_seconds - 0.002  # containers round times to milliseconds
         frames = list[SpooledFrame]()
         while self._waiting and self._waiting[0].at < min(cut, full):
             frames.append(self._waiting.popleft())

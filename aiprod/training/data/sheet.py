@@ -10,7 +10,7 @@ from PIL import Image, ImageDraw, PngImagePlugin
 
 from aiprod.training.data.check import Clip
 from aiprod.training.data.files import SHEET_ENDING, SHEET_MARK, has_sheet_mark
-from aiprod.training.data.inspection import SHEET_IMAGES
+from aiprod.training.data.inspection import THUMBNAILS_PER_CLIP
 from aiprod.training.data.rows import Row
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.user_files import check_output, writing
@@ -29,7 +29,7 @@ def make_sheet(clips: Sequence[Clip]) -> Image.Image | None:
     if not used:
         return None
     shown = used if len(used) <= MAX_CLIPS else [used[index * len(used) // MAX_CLIPS] for index in range(MAX_CLIPS)]
-    width = max(_frame_width(clip) * SHEET_IMAGES for clip in shown)  # the column width; a clip shows SHEET_IMAGES frames
+    width = max(_frame_width(clip) * THUMBNAILS_PER_CLIP for clip in shown)  # the column width
     # The sheet is columns * width wide, and len(shown) / columns rows high. Set its width / height to SHEET_ASPECT, and
     # solve for `columns`.
     columns = max(round((len(shown) * (FRAME_HEIGHT + TEXT_HEIGHT) * SHEET_ASPECT / width) ** 0.5), 1)
@@ -70,7 +70,7 @@ def save_sheet(sheet: Image.Image, file: Path) -> None:
 def _frame_width(clip: Clip) -> int:
     """Return the width of a frame on the sheet."""
     assert clip.bucket is not None
-    return min(round(FRAME_HEIGHT * clip.bucket.width / clip.bucket.height), MAX_STRIP_WIDTH // SHEET_IMAGES)
+    return min(round(FRAME_HEIGHT * clip.bucket.width / clip.bucket.height), MAX_STRIP_WIDTH // THUMBNAILS_PER_CLIP)
 
 
 def _draw_strip(clip: Clip, column: int) -> Image.Image:

@@ -44,8 +44,10 @@ class SplitSummary:
     troubles: list[str] = field(default_factory=list[str])  # messages about parts of the film that could not be used
 
 
-def split_video(film: Path, clip_path: Callable[[int], Path], *, longest: float, side: int, watch: Callable[[float], None]) -> SplitSummary:
-    """Write a film's clips, each at most `longest` seconds long and with at most `side` pixels on its shorter side.
+def split_video(
+    film: Path, clip_path: Callable[[int], Path], *, max_seconds: float, max_side: int, watch: Callable[[float], None]
+) -> SplitSummary:
+    """Write a film's clips, each at most `max_seconds` seconds long and with at most `max_side` pixels on its shorter side.
 
     `clip_path` returns the path for a clip's number, which starts at 1. Existing clips are not rewritten, so a second
     call resumes. `watch` is a progress callback: it gets the seconds of film read so far.
@@ -53,11 +55,11 @@ def split_video(film: Path, clip_path: Callable[[int], Path], *, longest: float,
     Raises InvalidMediaError if no frame can be read, or if the decoder process dies, for example because it was
     killed.
     """
-    # `archive` reads the film. `spool` holds the decoded frames on disk until their clip is written.
-    with TemporaryFile(dir=clip_path(1).parent) as spool, open_long_video(film, max_short_side=side) as archive:
-        writer = _ClipWriter(archive, SceneSplitter(spool, longest=longest), clip_path, longest=longest)
+    # `spool` holds the decoded frames on disk until their clip is written.
+    with TemporaryFile(dir=clip_path(1).parent) as spool, open_long_video(film, max_short_side=max_side) as film_reader:
+        writer = _ClipWriter(film_reader, SceneSplitter(spool, max_seconds=max_seconds), clip_path, max_seconds=max_seconds)
         try:
-            for event in archive:  # a frame, a block of audio, or a notice of damaged data
+            for event in film_reader:  # a frame, a block of audio, or a notice of damaged data
                 writer.take(event)
                 watch(writer.seconds)
         except InvalidMediaError as error:
@@ -72,14 +74,14 @@ def split_video(film: Path, clip_path: Callable[[int], Path], *, longest: float,
 class _ClipWriter:
     """Collects a film's decoded frames and audio, and writes each finished piece of a scene as a clip."""
 
-    def __init__(self, archive: LongVideoReader, scenes: SceneSplitter, name_clip: Callable[[int], Path], *, longest: float) -> None:
+    def __init__(self, film_reader: LongVideoReader, scenes: SceneSplitter, name_clip: Callable[[int], Path], *, max_seconds: float) -> None:
         self.outcome = SplitSummary()
         self.seconds = 0.0
         self.has_frames = False
-        self._archive = archive
+        self._film_reader = film_reader
         self._scenes = scenes
         self._name_clip = name_clip
-        self._longest = longest
+        self._max_seconds = max_seconds
         self._blocks = list[AudioBlock]()
         self._damage: str | None = None
 
@@ -117,8 +119,8 @@ class _ClipWriter:
         outcome = self.outcome
         times = [frame.at for frame in piece.frames]
         outcome.scenes += piece.begins_scene
-        rate = measure_rate(times, stated=self._archive.stated_frame_rate, tick=self._archive.time_base) or Fraction(0)
-        count = ceil(self._longest * rate - 1e-6) if piece.is_full else round((times[-1] - times[0]) * rate) + 1
+        rate = measure_rate(times, stated=self._film_reader.stated_frame_rate, tick=self._film_reader.time_base) or Fraction(0)
+        count = ceil(self._max_seconds * rate - 1e-6) if piece.is_full else round((times[-1] - times[0]) * rate) + 1
         if not rate or count / rate < MIN_CLIP_SECONDS:
             outcome.short += times[:1] if piece.begins_scene else []
             return
@@ -145,7 +147,7 @@ class _ClipWriter:
     def _audio(self, *, start: float, seconds: float) -> Waveform | None:
         blocks = [block for block in self._blocks if block.start < start + seconds and block.start + block.seconds > start]
         try:
-            samples = self._archive.cut_audio(blocks, start=start, seconds=seconds) if blocks else None
+            samples = self._film_reader.cut_audio(blocks, start=start, seconds=seconds) if blocks else None
         except InvalidMediaError:
             self._note(f"the clip at {start:.2f} s is silent, as its channels or its sample rate change")
             return None

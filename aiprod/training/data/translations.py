@@ -9,7 +9,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.config_files import read_json
 from aiprod_components.files.written_values import Strict
 
-ENDING = ".translations.json"
+TRANSLATIONS_ENDING = ".translations.json"
 
 
 class Translations(Strict):
@@ -33,7 +33,7 @@ class Translations(Strict):
 
 
 def translations_file(video: Path) -> Path:
-    return video.with_name(video.name + ENDING)
+    return video.with_name(video.name + TRANSLATIONS_ENDING)
 
 
 def read_translations(file: Path) -> Translations:

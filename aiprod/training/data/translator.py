@@ -8,7 +8,7 @@ from aiprod.training.data.files import printable_name
 from aiprod.training.data.prefetcher import prefetching
 from aiprod.training.data.rows import Row, normalize_caption
 from aiprod.training.data.translations import Translations, read_translations, translations_file
-from aiprod.training.data.triggers import PLACEHOLDER
+from aiprod.training.data.triggers import TRIGGER_PLACEHOLDER
 from aiprod_components.errors import AiprodError, InvalidRequestError, shown
 from aiprod_components.files.presence import exists
 from aiprod_components.files.user_files import write_file
@@ -89,7 +89,7 @@ def _translation(caption: str, language: str, captioner: Captioner) -> str:
     text = normalize_caption(ANNOUNCEMENT.sub("", answer.rpartition(THINK_END)[2].partition(THINK_START)[0].strip()))
     if quoted := QUOTED.fullmatch(text):
         text = quoted[1].strip()
-    has_lost_trigger = PLACEHOLDER.search(caption) and not PLACEHOLDER.search(text)
+    has_lost_trigger = TRIGGER_PLACEHOLDER.search(caption) and not TRIGGER_PLACEHOLDER.search(text)
     if not text or REFUSAL.match(text) or has_lost_trigger or not _may_be_in(language, text, source=caption):
         raise InvalidRequestError(f"the model gave no {language} translation: {shown(text)}; name a larger --model", field="model")
     return text

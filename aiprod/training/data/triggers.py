@@ -5,7 +5,7 @@ from functools import cache
 
 from aiprod_components.words import MARKS
 
-PLACEHOLDER = re.compile(r"\[trigger\]", re.IGNORECASE)  # ai-toolkit's placeholder in captions
+TRIGGER_PLACEHOLDER = re.compile(r"\[trigger\]", re.IGNORECASE)  # ai-toolkit's placeholder in captions
 # Thai, Lao, Burmese, Khmer, Japanese and Chinese have no spaces between words, and Korean has none before its particles.
 UNSPACED = "\u0e00-\u0eff\u1000-\u109f\u1780-\u17ff\u3040-\u9fff\uac00-\ud7af\uf900-\ufaff\uff66-\uff9f"
 # Matches a character that continues a word, in scripts that have spaces. `MARKS` adds the combining marks, such as
@@ -21,7 +21,7 @@ def with_trigger(caption: str, trigger: str) -> str:
 
 def replace_placeholder(text: str, trigger: str | None) -> str:
     """Replace the placeholder [trigger] by the trigger word. Without a trigger, return the text unchanged."""
-    return PLACEHOLDER.sub(lambda found: trigger or found[0], text)
+    return TRIGGER_PLACEHOLDER.sub(lambda found: trigger or found[0], text)
 
 
 def has_word(text: str, word: str) -> bool:

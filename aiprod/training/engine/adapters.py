@@ -18,49 +18,55 @@ class Adapter(nn.Module):
 
     If `down` is given, it is frozen and only `up` is trained.
 
-    `stack` is the leading shape of both factors: (N,) holds N independent LoRAs, and () holds a single LoRA.
+    `stack_shape` is the leading shape of both factors: (N,) holds N independent LoRAs, and () holds a single LoRA.
     """
 
     down: Tensor
 
-    def __init__(self, layer: nn.Linear | nn.Conv3d, *, rank: int, down: Tensor | None, stack: tuple[int, ...]) -> None:
+    def __init__(self, layer: nn.Linear | nn.Conv3d, *, rank: int, down: Tensor | None, stack_shape: tuple[int, ...]) -> None:
         super().__init__()
         outputs, *input_shape = layer.weight.shape
         if down is None:
             # The standard deviation is 1 / sqrt(fan-in). `layer.weight[0]` has one weight for each input.
-            self.down = nn.Parameter(torch.randn(*stack, rank, *input_shape) * layer.weight[0].numel() ** -0.5)
+            self.down = nn.Parameter(torch.randn(*stack_shape, rank, *input_shape) * layer.weight[0].numel() ** -0.5)
         else:
             self.register_buffer("down", down)
-        self.up = nn.Parameter(torch.zeros(*stack, outputs, rank if down is None else len(down)))
+        self.up = nn.Parameter(torch.zeros(*stack_shape, outputs, rank if down is None else len(down)))
 
 
 class Adapters(nn.Module):
     """Holds the adapters of all chosen layers of a network."""
 
     def __init__(
-        self, network: nn.Module, *, modules: str, rank: int, fixed: Mapping[str, Tensor] | None = None, stack: tuple[int, ...] = ()
+        self,
+        network: nn.Module,
+        *,
+        modules: str,
+        rank: int,
+        frozen_down: Mapping[str, Tensor] | None = None,
+        stack_shape: tuple[int, ...] = (),
     ) -> None:
-        """Freeze the network, and attach adapters to the layers whose name matches the regex `modules`, or is in `fixed`.
+        """Freeze the network, and attach adapters to the layers whose name matches the regex `modules`, or is in `frozen_down`.
 
-        `fixed` maps layer names to `down` factors that are not trained. Such an adapter reacts only to the part of
+        `frozen_down` maps layer names to `down` factors that are not trained. Such an adapter reacts only to the part of
         the layer's input that lies along the rows of its `down`.
 
-        With `stack=(N,)`, each chosen linear layer gets N LoRAs. Before a forward pass, the caller then sets
-        `self.chosen` to a list that has the index of one LoRA for each sample of the batch.
+        With `stack_shape=(N,)`, each chosen linear layer gets N LoRAs. Before a forward pass, the caller then sets
+        `self.sample_loras` to a list that has the index of one LoRA for each sample of the batch.
 
         Raises InvalidRequestError if no layer matches.
         """
         super().__init__()
         network.requires_grad_(False)
-        fixed = fixed or {}
+        frozen_down = frozen_down or {}
         self._is_on = True
-        self.chosen = list[int]()
+        self.sample_loras = list[int]()
         self._adapters = dict[str, Adapter]()
         for name, layer in lora_targets(network).items():
-            is_selected = name in fixed or re.search(modules, name)
-            is_supported = not stack or isinstance(layer, nn.Linear)  # only linear layers can have several LoRAs
+            is_selected = name in frozen_down or re.search(modules, name)
+            is_supported = not stack_shape or isinstance(layer, nn.Linear)  # only linear layers can have several LoRAs
             if is_selected and is_supported:
-                self._adapters[name] = Adapter(layer, rank=rank, down=fixed.get(name), stack=stack)
+                self._adapters[name] = Adapter(layer, rank=rank, down=frozen_down.get(name), stack_shape=stack_shape)
                 layer.register_forward_hook(partial(self._add, self._adapters[name]))
         if not self._adapters:
             raise InvalidRequestError(f"no layer of the network matches {modules}; choose other layers", field="layers")
@@ -72,7 +78,7 @@ class Adapters(nn.Module):
         x = inputs[0]
         down = adapter.down.to(inputs[0].dtype)
         up = adapter.up.to(inputs[0].dtype)
-        change = x @ down[self.chosen].mT @ up[self.chosen].mT if self.chosen else LowRank(down, up, 1.0).apply(layer, x)
+        change = x @ down[self.sample_loras].mT @ up[self.sample_loras].mT if self.sample_loras else LowRank(down, up, 1.0).apply(layer, x)
         return output + change.to(output.dtype)
 
     @contextmanager

@@ -18,15 +18,15 @@ from aiprod_components.files.digests import checked_digests
 from aiprod_components.files.presence import is_file, list_matches
 from aiprod_components.files.user_files import remove_partials, replacing
 
-CHECKPOINT = "checkpoint.pt"
-FROZEN = "frozen.pt"  # the weights that are not trained, saved once per run
+CHECKPOINT_FILE = "checkpoint.pt"
+FROZEN_WEIGHTS_FILE = "frozen.pt"  # the weights that are not trained, saved once per run
 SHARD_DIGESTS = "shard_digests"  # key in a checkpoint: the SHA-256 of each shard file
 MAX_CHECKPOINTS = 3
 # Older checkpoints are named by their step. With sharded (FSDP) weights, each checkpoint also has a folder of shard files.
 OLDER_CHECKPOINT = re.compile(r"checkpoint-(\d+)\.pt")
 SHARDS_FOLDER = re.compile(r"shards-(\d+)")
 # The glob patterns of all files that this module writes and deletes.
-CHECKPOINT_FILE_PATTERNS = (CHECKPOINT, FROZEN, "checkpoint-[0-9]*.pt", "shards-[0-9]*")
+CHECKPOINT_FILE_PATTERNS = (CHECKPOINT_FILE, FROZEN_WEIGHTS_FILE, "checkpoint-[0-9]*.pt", "shards-[0-9]*")
 
 
 def shards_folder_name(step: int) -> str:
@@ -47,7 +47,7 @@ def hash_shard(file: Path) -> str:
 def list_checkpoints(folder: Path) -> list[Path]:
     """Return the checkpoints, the newest first."""
     older = _by_step(folder, OLDER_CHECKPOINT)
-    newest = [folder / CHECKPOINT] if is_file(folder / CHECKPOINT) else []
+    newest = [folder / CHECKPOINT_FILE] if is_file(folder / CHECKPOINT_FILE) else []
     return [*newest, *(older[step] for step in sorted(older, reverse=True))]
 
 
@@ -59,10 +59,10 @@ def write_checkpoint(state: Mapping[str, Any], folder: Path, *, after_step: int)
     for file in list_checkpoints(folder)[MAX_CHECKPOINTS - 1 :]:
         file.unlink()
     remove_partials(folder)
-    with replacing(folder / CHECKPOINT) as partial:
+    with replacing(folder / CHECKPOINT_FILE) as partial:
         _save(state, partial)
-        if is_file(folder / CHECKPOINT):
-            (folder / CHECKPOINT).replace(folder / f"checkpoint-{after_step:06}.pt")
+        if is_file(folder / CHECKPOINT_FILE):
+            (folder / CHECKPOINT_FILE).replace(folder / f"checkpoint-{after_step:06}.pt")
     # Other ranks may be writing the shards of a later step.
     oldest = min(_by_step(folder, OLDER_CHECKPOINT), default=state["step"])
     for step, shards in _by_step(folder, SHARDS_FOLDER).items():
@@ -71,13 +71,13 @@ def write_checkpoint(state: Mapping[str, Any], folder: Path, *, after_step: int)
 
 
 def write_frozen(weights: Mapping[str, torch.Tensor], folder: Path) -> None:
-    with replacing(folder / FROZEN) as partial:
+    with replacing(folder / FROZEN_WEIGHTS_FILE) as partial:
         _save(weights, partial)
 
 
 def read_frozen(folder: Path) -> dict[str, torch.Tensor] | None:
     """Return the frozen weights that a run began with, or None if their file is missing or damaged."""
-    file = folder / FROZEN
+    file = folder / FROZEN_WEIGHTS_FILE
     return _load(file, mmap=True) if is_file(file) and _is_whole(file) else None
 
 
@@ -109,7 +109,7 @@ def drop_damaged(folder: Path, *, warn: Callable[[str], None]) -> None:
 
 
 def remove_checkpoints(folder: Path) -> None:
-    for file in (*list_checkpoints(folder), folder / FROZEN):
+    for file in (*list_checkpoints(folder), folder / FROZEN_WEIGHTS_FILE):
         file.unlink(missing_ok=True)
 
 

@@ -55,7 +55,7 @@ from aiprod_components.files.written_values import Strict
 logger = logging.getLogger(__name__)
 
 LOG_EVERY = 10  # steps between two lines of the log
-LOG = "log.jsonl"
+LOG_FILE = "log.jsonl"
 
 StepMetrics = dict[str, float]  # metrics by name, such as the loss
 
@@ -81,18 +81,18 @@ class Schedule(Strict):
         return self.learning_rate * fraction_of_peak
 
 
-class Loss(NamedTuple):
+class BatchLoss(NamedTuple):
     """Holds the loss of one batch."""
 
     value: Tensor  # this rank's contribution to the loss that is minimized
-    figures: Mapping[str, Tensor]  # metrics to log
+    metrics: Mapping[str, Tensor]  # metrics to log
     clips: tuple[str, ...] = ()  # names of the batch's clips, for warnings
 
 
 class _Batch(NamedTuple):
     """Holds one rank's result for one batch of a step."""
 
-    figures: StepMetrics  # metrics to log
+    metrics: StepMetrics  # metrics to log
     clips: tuple[str, ...]
     error: str | None  # why the step must be skipped, or None
     has_unreadable_clip: bool = False  # a clip could not be decoded
@@ -103,7 +103,7 @@ class Observer:
     """Holds the loop's callbacks: `warn` for skipped steps and damaged checkpoints, and `track` for each step's logged metrics."""
 
     warn: Callable[[str], None] = logger.warning
-    track: Callable[[int, StepMetrics], None] = lambda step, figures: None
+    track: Callable[[int, StepMetrics], None] = lambda step, metrics: None
 
 
 @dataclass
@@ -118,7 +118,7 @@ class Loop:
     """
 
     trained: nn.Module
-    loss: Callable[[int], Loss]
+    loss: Callable[[int], BatchLoss]
     optimizer: torch.optim.Optimizer
     schedule: Schedule
     folder: Path
@@ -150,13 +150,13 @@ class Loop:
         update(self._averages, [parameter.detach() for parameter in self._optimized], self.step)
 
     def run(self, *, watch: Callable[[int, StepMetrics | None], None]) -> None:
-        """Take all steps that are left. After each, `watch` is told its number, and now and then the figures that were logged."""
+        """Take all steps that are left. After each, `watch` is told its number, and now and then the metrics that were logged."""
         saved = time.monotonic()
         recent = list[StepMetrics]()
         resumed = {"resumed_from": self.step} if self.step else {}  # for the first line that is logged
         skipped = SkippedSteps(self.schedule.steps)
         if not self.step and is_rank_zero():
-            (self.folder / LOG).unlink(missing_ok=True)  # of a start that ended before its first checkpoint
+            (self.folder / LOG_FILE).unlink(missing_ok=True)  # of a start that ended before its first checkpoint
         while self.step < self.schedule.steps:
             began = time.monotonic()
             outcome = self._take_step()
@@ -166,18 +166,18 @@ class Loop:
                 self.observer.warn(skipped.add(self.step, outcome))
             else:
                 recent.append(outcome | {"seconds": time.monotonic() - began})
-            figures = None
+            metrics = None
             is_last = self.step == self.schedule.steps
             if recent and (self.step % LOG_EVERY == 0 or is_last):
-                figures = _means(recent)
-                self.log(figures, **resumed)
+                metrics = _means(recent)
+                self.log(metrics, **resumed)
                 recent = []
                 resumed = {}
             if broadcast_decision(time.monotonic() - saved > self.schedule.checkpoint_every_seconds, device=self.device) or is_last:
                 self._save()
                 saved = time.monotonic()
                 self.saved_step = self.step
-            watch(self.step, figures)
+            watch(self.step, metrics)
 
     def _take_step(self) -> StepMetrics | SkipReason:
         batches = all_gather_items(self._accumulate())
@@ -199,7 +199,7 @@ class Loop:
         self._update_averages()
         if self.masters is not None:
             self.masters.upload()
-        return _means([batch.figures for batch in batches]) | {"gradient_norm": norm.item(), "learning_rate": rate}
+        return _means([batch.metrics for batch in batches]) | {"gradient_norm": norm.item(), "learning_rate": rate}
 
     def batches_left(self) -> Iterator[int]:
         """Return the numbers with which this rank will call `loss`."""
@@ -212,7 +212,7 @@ class Loop:
     def _accumulate(self) -> list[_Batch]:
         """Add up the gradients of this rank's batches of the step."""
         own = self._batches_of(self.step)
-        losses = list[Loss]()
+        losses = list[BatchLoss]()
         unread = list[_Batch]()
 
         def compute(number: int) -> Tensor:
@@ -222,7 +222,7 @@ class Loop:
             except InvalidMediaError as error:
                 unread.append(_Batch({}, (error.field,) if error.field else (), error.problem, has_unreadable_clip=True))
                 return self._no_loss()
-            losses.append(Loss(loss.value.detach(), {name: value.detach() for name, value in loss.figures.items()}, loss.clips))
+            losses.append(BatchLoss(loss.value.detach(), {name: value.detach() for name, value in loss.metrics.items()}, loss.clips))
             return loss.value / self.accumulation
 
         for number in own:
@@ -252,13 +252,13 @@ class Loop:
             parameter.copy_(average)
             average.copy_(own)
 
-    def log(self, figures: StepMetrics, **counts: int) -> None:
-        self._append(counts | {name: float(f"{value:.5g}") for name, value in figures.items()})
-        self.observer.track(self.step, figures)
+    def log(self, metrics: StepMetrics, **counts: int) -> None:
+        self._append(counts | {name: float(f"{value:.5g}") for name, value in metrics.items()})
+        self.observer.track(self.step, metrics)
 
     def _append(self, record: Mapping[str, Any]) -> None:
         if is_rank_zero():
-            with (self.folder / LOG).open("a") as log:
+            with (self.folder / LOG_FILE).open("a") as log:
                 log.write(json.dumps({"step": self.step, **record}) + "\n")
 
     def _save(self) -> None:
@@ -310,8 +310,8 @@ class Loop:
         wait_for_all()  # all ranks have read the checkpoint
         if is_rank_zero():
             drop_damaged(self.folder, warn=self.observer.warn)
-            records = [record for record in read_log(self.folder / LOG) if record["step"] <= self.step]
-            write_file(self.folder / LOG, "".join(json.dumps(record) + "\n" for record in records))
+            records = [record for record in read_log(self.folder / LOG_FILE) if record["step"] <= self.step]
+            write_file(self.folder / LOG_FILE, "".join(json.dumps(record) + "\n" for record in records))
 
     def _read_frozen(self) -> dict[str, Tensor]:
         """Return the frozen weights that the run began with, or the module's own where their file is missing or damaged."""
@@ -329,9 +329,9 @@ def read_log(log: Path) -> list[dict[str, Any]]:
     return records
 
 
-def _read_batch(loss: Loss) -> _Batch:
-    figures = {name: value.item() for name, value in loss.figures.items()}
-    return _Batch(figures, loss.clips, None if loss.value.isfinite() else "its loss is not finite")
+def _read_batch(loss: BatchLoss) -> _Batch:
+    metrics = {name: value.item() for name, value in loss.metrics.items()}
+    return _Batch(metrics, loss.clips, None if loss.value.isfinite() else "its loss is not finite")
 
 
 def _find_error(batches: Sequence[_Batch], norm: Tensor) -> SkipReason | None:
@@ -343,8 +343,8 @@ def _find_error(batches: Sequence[_Batch], norm: Tensor) -> SkipReason | None:
     return SkipReason(reason, clips, has_unreadable_clip=any(batch.has_unreadable_clip for batch in failed))
 
 
-def _means(figures: Sequence[StepMetrics]) -> StepMetrics:
-    return {name: fmean(each[name] for each in figures) for name in figures[0]}
+def _means(metrics: Sequence[StepMetrics]) -> StepMetrics:
+    return {name: fmean(each[name] for each in metrics) for name in metrics[0]}
 
 
 def _tensors_of(state: Mapping[str, Any]) -> dict[str, Any]:

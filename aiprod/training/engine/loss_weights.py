@@ -8,7 +8,7 @@ from torch import Tensor
 from aiprod_components.files.written_values import Strict
 
 
-class Stress(Strict):
+class LossEmphasis(Strict):
     """Configures which aspects the loss emphasizes; it is a recipe's `stress`. With all values at 0, nothing is emphasized."""
 
     # Training draws noise levels from a logit-normal distribution, and this value is added to its mean.
@@ -20,7 +20,7 @@ class Stress(Strict):
     hard_clips: float = Field(default=0, ge=0)  # each clip's weight is its own error raised to this power
 
 
-def weigh_changes(clean: Float[Tensor, "B C T H W"], stress: Stress) -> Float[Tensor, "B 1 T H W"]:
+def weigh_changes(clean: Float[Tensor, "B C T H W"], stress: LossEmphasis) -> Float[Tensor, "B 1 T H W"]:
     """Return a loss weight for each position of the noise-free latents, higher where they differ from the previous frame.
 
     The weight is 1, plus a term for motion and a term for light. Each term is a measure of change, divided by its mean
@@ -30,7 +30,7 @@ def weigh_changes(clean: Float[Tensor, "B C T H W"], stress: Stress) -> Float[Te
     if clean.shape[2] == 1:
         return weights
     frame_differences = clean.diff(dim=2)
-    changes = {  # the keys are fields of `Stress`
+    changes = {  # the keys are fields of `LossEmphasis`
         "motion": frame_differences.abs().mean(dim=1, keepdim=True),
         "light": frame_differences.mean(dim=(3, 4), keepdim=True).abs().mean(dim=1, keepdim=True),
     }

@@ -40,11 +40,11 @@ def wait_for_all() -> None:
         dist.barrier()
 
 
-def broadcast_decision(answer: bool, *, device: torch.device) -> bool:
-    """Return rank 0's `answer` on every rank. Use it for decisions that could differ between ranks, such as those based on a clock."""
+def broadcast_decision(decision: bool, *, device: torch.device) -> bool:
+    """Return rank 0's `decision` on every rank. Use it for decisions that could differ between ranks, such as those based on a clock."""
     if count_ranks() == 1:
-        return answer
-    flag = torch.tensor(int(answer), device=device)
+        return decision
+    flag = torch.tensor(int(decision), device=device)
     dist.broadcast(flag, src=0)
     return bool(flag.item())
 

@@ -28,23 +28,23 @@ class SkippedSteps:
         self._maximum = min(max(allowed, 1), steps - 1)
         self._recent = deque[tuple[int, SkipReason]]()
 
-    def add(self, step: int, error: SkipReason) -> str:
-        """Record that a step was skipped, and return a warning about it. `error` is not an exception: it says why.
+    def add(self, step: int, skip: SkipReason) -> str:
+        """Record that a step was skipped, and return a warning about it.
 
         Raises InvalidMediaError or NumericalError if too many recent steps were skipped.
         """
-        self._recent.append((step, error))
+        self._recent.append((step, skip))
         while self._recent[0][0] <= step - WINDOW_STEPS:
             self._recent.popleft()
         if len(self._recent) <= self._maximum:
-            return f"step {step} is skipped, since {error.reason}{_listed('; its clips are', error.clips)}"
+            return f"step {step} is skipped, since {skip.reason}{_listed('; its clips are', skip.clips)}"
         # One unreadable clip spoils many batches. Report that clip, so that the run can be continued without it.
-        if error.has_unreadable_clip:
-            raise InvalidMediaError(error.reason, field="data")
+        if skip.has_unreadable_clip:
+            raise InvalidMediaError(skip.reason, field="data")
         counts = Counter(clip for _, each in self._recent for clip in each.clips)
         clips = _listed("; their clips, the most frequent first, are", (clip for clip, _ in counts.most_common()))
         raise NumericalError(
-            f"{len(self._recent)} of the steps {self._recent[0][0]} to {step} were skipped, the last since {error.reason}{clips}. "
+            f"{len(self._recent)} of the steps {self._recent[0][0]} to {step} were skipped, the last since {skip.reason}{clips}. "
             "Take away clips that recur, or lower the learning_rate, and repeat the command: it resumes from the last checkpoint",
             field="data",
         )

@@ -19,16 +19,16 @@ from aiprod_components.files.presence import exists, is_file
 from aiprod_components.files.user_files import is_same_file, write_file
 
 RECIPE_FILE = "recipe.yaml"  # the run's settings
-CLIPS_FILE = "data.jsonl"  # the clips at the last start, one `Row` per line
+CLIPS_FILE = "data.jsonl"  # the clips at the last start, one `RecordedClip` per line
 CHANGES_FILE = "changes.jsonl"  # one line for each start at which settings or clips had changed
 # The files and folders that both fine-tuning and pretraining write into a run's folder.
 RUN_FILES = (RECIPE_FILE, CLIPS_FILE, CHANGES_FILE, "report.html", "samples", "tensorboard", "workers.jsonl")
-# The keys of a `Row` that are ignored when two starts are compared, since their values do not affect the training.
+# The keys of a `RecordedClip` that are ignored when two starts are compared, since their values do not affect the training.
 NOT_COMPARED = ("video", "reason")
 
 # A line of data.jsonl. It has a clip's name (`video`), its hash (`digest`) and its captions.
 # If the clip is left out of the training, `reason` says why.
-Row = Mapping[str, Any]
+RecordedClip = Mapping[str, Any]
 
 
 def is_run(folder: Path) -> bool:
@@ -58,11 +58,11 @@ def write_settings(settings: Mapping[str, Any], folder: Path) -> None:
     write_file(folder / RECIPE_FILE, yaml.safe_dump(dict(settings), sort_keys=False, allow_unicode=True, width=140))
 
 
-def write_recorded_clips(rows: Sequence[Row], folder: Path) -> None:
+def write_recorded_clips(rows: Sequence[RecordedClip], folder: Path) -> None:
     write_file(folder / CLIPS_FILE, "".join(json.dumps(row) + "\n" for row in rows))
 
 
-def record_start(settings: Mapping[str, Any], rows: Sequence[Row], folder: Path, *, steps: Mapping[str, int]) -> list[str]:
+def record_start(settings: Mapping[str, Any], rows: Sequence[RecordedClip], folder: Path, *, steps: Mapping[str, int]) -> list[str]:
     """Record the settings and the clips, and return sentences about what has changed since the last start.
 
     `steps` has the number of steps taken so far, for each separately trained part of the run.
@@ -85,7 +85,7 @@ def record_start(settings: Mapping[str, Any], rows: Sequence[Row], folder: Path,
     ]
 
 
-def unseen_clips(rows: Sequence[Row], folder: Path, *, steps: Mapping[str, int]) -> dict[str, list[str]]:
+def unseen_clips(rows: Sequence[RecordedClip], folder: Path, *, steps: Mapping[str, int]) -> dict[str, list[str]]:
     """Return the names of the clips that are new, gone or changed since the last step, also where a start has noted them."""
     unseen = _compare_clips(read_recorded_clips(folder), rows)
     for line in (folder / CHANGES_FILE).read_bytes().splitlines() if is_file(folder / CHANGES_FILE) else ():
@@ -99,7 +99,7 @@ def describe_unseen(unseen: Mapping[str, Sequence[str]]) -> str:
     return f"{names[0]} is {kind}" if len(names) == 1 else f"{len(names)} clips are {kind}, such as {names[0]}"
 
 
-def check_same_dataset(rows: Sequence[Row], folder: Path, *, data: str, begun_on: str) -> None:
+def check_same_dataset(rows: Sequence[RecordedClip], folder: Path, *, data: str, begun_on: str) -> None:
     """Raise InvalidRequestError unless the clips that a command names are those of the run in this folder, which has taken steps.
 
     They are if half of them are known. While the run's own are still where they were, those of another place must be an exact copy.
@@ -124,7 +124,7 @@ def _flattened(settings: Any, prefix: str = "") -> Iterator[tuple[str, Any]]:
             yield f"{prefix}{name}", value
 
 
-def clip_key(noted: Sequence[Row]) -> Callable[[Row], str]:
+def clip_key(noted: Sequence[RecordedClip]) -> Callable[[RecordedClip], str]:
     """Return a function that gives two rows the same key if they train the same.
 
     Only the fields of the `noted` rows count, since earlier releases noted fewer.
@@ -133,11 +133,11 @@ def clip_key(noted: Sequence[Row]) -> Callable[[Row], str]:
     return lambda row: json.dumps([row.get(name) for name in compared], sort_keys=True)
 
 
-def _compare_clips(then: Sequence[Row], now: Sequence[Row]) -> dict[str, list[str]]:
+def _compare_clips(then: Sequence[RecordedClip], now: Sequence[RecordedClip]) -> dict[str, list[str]]:
     """Return the names of the used clips that are new, gone, or changed in what is trained of them, such as their captions."""
     key = clip_key(then)
 
-    def by_content(rows: Sequence[Row]) -> dict[str, dict[str, str]]:
+    def by_content(rows: Sequence[RecordedClip]) -> dict[str, dict[str, str]]:
         found = defaultdict[str, dict[str, str]](dict)
         for row in rows:
             if row.get("reason") is None:

@@ -17,9 +17,9 @@ TrackerName = Literal["tensorboard", "wandb", "trackio"]
 
 
 class Tracker(Protocol):
-    """Receives the metrics of one training step. `figures` maps each metric's name to its value."""
+    """Receives the metrics of one training step, by name."""
 
-    def log(self, figures: Mapping[str, float], *, step: int) -> None: ...
+    def log(self, metrics: Mapping[str, float], *, step: int) -> None: ...
 
 
 class TensorBoard:
@@ -30,21 +30,21 @@ class TensorBoard:
 
         self._writer: Any = SummaryWriter(str(folder / "tensorboard"))
 
-    def log(self, figures: Mapping[str, float], *, step: int) -> None:
-        for name, value in figures.items():
+    def log(self, metrics: Mapping[str, float], *, step: int) -> None:
+        for name, value in metrics.items():
             self._writer.add_scalar(name, value, step)
         self._writer.flush()
 
 
-class _Project:
+class _WandbTracker:
     """Logs a run to the project "aiprod" in Weights & Biases, or in trackio, which has the same API. `library` is either module."""
 
     def __init__(self, library: Any, *, name: str, settings: Mapping[str, Any]) -> None:
         self._run: Any = library.init(project="aiprod", name=name, config=dict(settings))
         self._library = library
 
-    def log(self, figures: Mapping[str, float], *, step: int) -> None:
-        self._library.log(dict(figures), step=step)
+    def log(self, metrics: Mapping[str, float], *, step: int) -> None:
+        self._library.log(dict(metrics), step=step)
 
 
 def load_tracker(kind: TrackerName) -> ModuleType:
@@ -68,7 +68,7 @@ class Trackers:
         self._trackers: list[Tracker] = []
         for kind in report_to if is_rank_zero() else ():
             library = load_tracker(kind)
-            self._trackers.append(TensorBoard(folder) if kind == "tensorboard" else _Project(library, name=name, settings=settings))
+            self._trackers.append(TensorBoard(folder) if kind == "tensorboard" else _WandbTracker(library, name=name, settings=settings))
 
     def observer(self, part: str, *, earlier_steps: int) -> Observer:
         """Return the loop's observer for one part of a run (a network or a training phase; "" if the run has only one).
@@ -77,8 +77,8 @@ class Trackers:
         twice.
         """
 
-        def track(step: int, figures: StepMetrics) -> None:
-            named = {f"{part}/{name}" if part else name: value for name, value in figures.items()}
+        def track(step: int, metrics: StepMetrics) -> None:
+            named = {f"{part}/{name}" if part else name: value for name, value in metrics.items()}
             for tracker in self._trackers:
                 tracker.log(named, step=earlier_steps + step)
 

@@ -29,7 +29,7 @@ class TargetDevice:
     workers: int = 1  # training workers, each with one such device
 
     @property
-    def is_timed(self) -> bool:
+    def has_stable_speed(self) -> bool:
         """Whether the device's speed is known well enough to derive the run's number of steps from it.
 
         This is never so for a CPU, whose speed varies too much between measurements.

@@ -20,7 +20,7 @@ from aiprod.training.data.entries import read_cache_entry, save_atomically
 from aiprod.training.data.inspection import inspect_files
 from aiprod.training.objectives.backbones import GRID
 from aiprod.training.pretrain.audio import AudioStore
-from aiprod.training.pretrain.encoded import HALF, frames_for_view
+from aiprod.training.pretrain.encoded import HALF_VIEW, frames_for_view
 from aiprod.training.pretrain.footage import Footage, Span
 from aiprod.training.pretrain.pixels import FrameReader
 from aiprod.training.pretrain.recipe import ModelRecipe
@@ -104,14 +104,14 @@ def _time_clip(recipe: ModelRecipe, spans: Sequence[Span], meter: "_Meter", *, s
     first = spans[0]
     with meter.timing("decoding", spans):
         frames = FrameReader(spans).frames(first)
-    for name, view in (("halving", HALF), ("edges", "canny")):
+    for name, view in (("halving", HALF_VIEW), ("edges", "canny")):
         with meter.timing(name, [first]):
             frames_for_view(view, frames)
     if first.has_audio:
         with meter.timing("sound", spans):
-            AudioStore(scratch, recipe.sized.audio_vae.sample_rate).add(spans, watch=lambda done: None, warn=lambda text: None)
+            AudioStore(scratch, recipe.preset.audio_vae.sample_rate).add(spans, watch=lambda done: None, warn=lambda text: None)
     _, length, height, width = GRID.shape_of(first.video)
-    latents = torch.zeros(recipe.sized.vae.latent_channels, length, height // 2, width // 2, dtype=torch.float16)
+    latents = torch.zeros(recipe.preset.vae.latent_channels, length, height // 2, width // 2, dtype=torch.float16)
     with meter.timing("storing", [first]):
         save_atomically({"latents": latents}, scratch / "latents")
     with meter.timing("drawing", [first]):

@@ -23,7 +23,7 @@ from aiprod.training.pretrain.encoded import KEYFRAMES, MEASURED_LATENT_FRAMES
 from aiprod.training.pretrain.footage import Footage
 from aiprod.training.pretrain.part_objectives import FULL_RESOLUTION_TOKEN_FACTOR, MAX_PREFETCHED_BATCHES
 from aiprod.training.pretrain.part_recipes import MAX_FITTED_CROPS, MAX_STATISTICS_CROPS, TEACHER_STEPS_PER_STEP
-from aiprod.training.pretrain.parts import CAMERAS, OPTIONAL_CONTROLS, PHASES
+from aiprod.training.pretrain.parts import CAMERA_PARTS, OPTIONAL_CONTROLS, PHASES
 from aiprod.training.pretrain.pixels import CROPS_PER_SPAN, FITTED_CROPS_PER_SPAN, FRAME_CACHE_BYTES, HELD_OUT_SPANS, max_cached_spans
 from aiprod.training.pretrain.recipe import ModelRecipe
 from aiprod_components.models.aiprod_v2.specified import TEXT_ENCODER
@@ -43,7 +43,7 @@ SPLITTING_SECONDS = 1.8
 
 # Groups of parts, by the data that they train on.
 CONTROLS = ("canny", "flow", *OPTIONAL_CONTROLS)  # the LoRAs that make a video follow a control video, such as edges
-PARTS_WITH_OWN_LATENTS = (*CONTROLS, *CAMERAS)  # parts that encode their own version of the clips, such as edges
+PARTS_WITH_OWN_LATENTS = (*CONTROLS, *CAMERA_PARTS)  # parts that encode their own version of the clips, such as edges
 # Parts that train on the cached latents of whole spans. PHASES are the denoiser's phases. The part "sound" learns to
 # generate audio, and "listening" learns to follow given audio.
 PARTS_ON_LATENTS = (*PHASES, "refiner", "distilled", *PARTS_WITH_OWN_LATENTS, "sound", "listening")
@@ -153,7 +153,7 @@ class RunNeeds:
     def encoding(self) -> Time:
         """The time in which all spans and captions are read and encoded, some spans at both sizes."""
         half = self._seen * self._encoding(is_half=True, view=self.host.halving)
-        full = self._subset("refiner", self.recipe.sized.full_spans) * self._encoding(is_half=False, view=0.0)
+        full = self._subset("refiner", self.recipe.preset.full_spans) * self._encoding(is_half=False, view=0.0)
         return half + full + Time(self.amount.captions * self._seen / self.amount.spans * CAPTION_SECONDS / self.workers)
 
     @property
@@ -175,7 +175,7 @@ class RunNeeds:
         """The peak RAM in bytes, when training on a GPU. A network is in RAM twice while it is loaded or saved."""
         loading = 2 * FLOAT32_BYTES * self.steps["simple"].trained + TEXT_ENCODER_BYTES
         frames = min(1.5 * FRAME_CACHE_BYTES, 3 * self._mean.video.pixels * self.amount.spans)  # cached frames, and those being decoded
-        rows = max(self.recipe.parts["simple"].rows, FULL_RESOLUTION_TOKEN_FACTOR * self.recipe.parts["refiner"].rows)
+        rows = max(self.recipe.parts["simple"].micro_batch, FULL_RESOLUTION_TOKEN_FACTOR * self.recipe.parts["refiner"].micro_batch)
         prefetched = 3 * (MAX_PREFETCHED_BATCHES + 1) * rows * self._latent_bytes  # as read, stacked, and their noise
         return self.workers * (PROCESS_BYTES + frames + prefetched + max(loading, *(step.on_host for step in self.steps.values())))
 
@@ -183,7 +183,7 @@ class RunNeeds:
     def disk(self) -> Mapping[str, float]:
         """The bytes of each kind of file in the folders of the run and the model."""
         recipe = self._mean
-        size = self.recipe.sized
+        size = self.recipe.preset
         amount = self.amount
         frames, height, width = latent_grid_of(recipe, is_half=True)
         frame = FLOAT16_BYTES * size.vae.latent_channels * height * width
@@ -221,7 +221,7 @@ class RunNeeds:
     @property
     def _trajectories(self) -> int:
         distilled = self.recipe.parts["distilled"]
-        return min(self.recipe.sized.trajectories, distilled.steps * distilled.batch)
+        return min(self.recipe.preset.trajectories, distilled.steps * distilled.batch)
 
     def _subset(self, part: str, limit: float) -> float:
         settings = self.recipe.parts[part]
@@ -235,7 +235,7 @@ class RunNeeds:
     @cached_property
     def _latent_bytes(self) -> int:
         """The bytes of a span's latents in a batch, at half resolution."""
-        return FLOAT32_BYTES * self.recipe.sized.vae.latent_channels * prod(latent_grid_of(self._mean, is_half=True))
+        return FLOAT32_BYTES * self.recipe.preset.vae.latent_channels * prod(latent_grid_of(self._mean, is_half=True))
 
     def _overlapped(self, busy: float, *, ahead: float, threads: float = inf) -> Time:
         """Return the time of work in which each device is `busy`, while up to `threads` threads per worker prefetch data."""
@@ -252,7 +252,7 @@ class RunNeeds:
     def _step(self, part: str) -> Time:
         step = self.mean_steps[part]
         settings = self.recipe.parts[part]
-        batches = settings.batch // settings.rows
+        batches = settings.batch // settings.micro_batch
         workers = 1 if part == "preview" else self.workers
         fraction = ceil(batches / workers) / batches  # the slowest worker's fraction of the batches
         busy = fraction * max(step.flops / self.speed, step.layers * LAYER_SECONDS)
@@ -290,7 +290,7 @@ class RunNeeds:
         return self._overlapped(busy, ahead=spans * self.amount.num_frames * self.host.decoding, threads=threads)
 
     def _preparing(self, part: str) -> Time:
-        size = self.recipe.sized
+        size = self.recipe.preset
         settings = self.recipe.parts[part]
         if part == "vae":  # two passes fit its linear code, and one finds its statistics
             fitted, measured = (min(maximum, settings.steps * settings.batch) for maximum in (MAX_FITTED_CROPS, MAX_STATISTICS_CROPS))
@@ -315,7 +315,7 @@ class RunNeeds:
         size = self._mean.size
         scale = 2 if is_half else 1
         sides = (size.height // scale, size.width // scale)
-        encoder, decoder = vae_layers(self.recipe.sized.vae, (size.num_frames, *sides), number=FLOAT32_BYTES)
+        encoder, decoder = vae_layers(self.recipe.preset.vae, (size.num_frames, *sides), number=FLOAT32_BYTES)
         decoded = is_half * min(MEASURED_LATENT_FRAMES / latent_grid_of(self._mean, is_half=is_half)[0], 1)
         flops = encoder.flops * (1 + KEYFRAMES / size.num_frames) + decoder.flops * decoded
         ahead = size.num_frames * (view + (0 if self._all_stay_decoded else self.host.decoding))

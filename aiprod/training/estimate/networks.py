@@ -33,18 +33,18 @@ class LayerCost:
     weights: float = 0  # number of parameters
     flops: float = 0
     activations: float = 0  # bytes of activations that are saved for the backward pass
-    count: float = 0  # number of layers; launching each one takes CPU time
+    num_layers: float = 0  # number of layers; launching each one takes CPU time
     buffers: float = 0  # number of values in untrained buffers
-    largest: float = 0  # bytes of the largest single activation
+    largest_activation: float = 0  # bytes of the largest single activation
 
     def __add__(self, other: "LayerCost") -> "LayerCost":
         return LayerCost(
             self.weights + other.weights,
             self.flops + other.flops,
             self.activations + other.activations,
-            self.count + other.count,
+            self.num_layers + other.num_layers,
             self.buffers + other.buffers,
-            max(self.largest, other.largest),
+            max(self.largest_activation, other.largest_activation),
         )
 
     def __mul__(self, times: int) -> "LayerCost":
@@ -52,9 +52,9 @@ class LayerCost:
             times * self.weights,
             times * self.flops,
             times * self.activations,
-            times * self.count,
+            times * self.num_layers,
             times * self.buffers,
-            self.largest if times else 0,
+            self.largest_activation if times else 0,
         )
 
 
@@ -63,7 +63,7 @@ def _matmul_cost(weights: float, *, positions: float, activations: float = 0) ->
 
     `weights` is the layer's number of parameters, and `positions` the number of tokens or pixels that it computes.
     """
-    return LayerCost(weights, 2 * weights * positions, activations, count=1)
+    return LayerCost(weights, 2 * weights * positions, activations, num_layers=1)
 
 
 def _residual_block_cost(
@@ -79,7 +79,7 @@ def _residual_block_cost(
     # the padded input of each convolution.
     activations = size * (norms * 2 * FLOAT32_BYTES + (2 - norms) * value_bytes + 2 * padding_factor * value_bytes)
     return _matmul_cost(kernel * width**2, positions=positions) * 2 + LayerCost(
-        activations=activations, count=2, largest=FLOAT32_BYTES * size
+        activations=activations, num_layers=2, largest_activation=FLOAT32_BYTES * size
     )
 
 
@@ -108,7 +108,7 @@ def vae_layers(config: VideoVAEConfig, clip: Grid, *, number: int) -> tuple[Laye
             decoder += (
                 residual
                 + _matmul_cost(27 * wide**2, positions=positions)
-                + LayerCost(activations=last, largest=FLOAT32_BYTES * wide * positions)
+                + LayerCost(activations=last, largest_activation=FLOAT32_BYTES * wide * positions)
             )
         channels = wide
     positions = frames * height * width
@@ -129,7 +129,7 @@ def vae_layers(config: VideoVAEConfig, clip: Grid, *, number: int) -> tuple[Laye
 def _pixel_filter(config: VideoVAEConfig, *, cells: int, number: int) -> LayerCost:
     wide = config.latent_channels // 2
     numbers = 3 * prod(stride[0] for stride in config.strides) * PixelFilter.SIDE**2
-    block = _matmul_cost(27 * wide**2, positions=cells, activations=3 * number * wide * cells) + LayerCost(count=1)
+    block = _matmul_cost(27 * wide**2, positions=cells, activations=3 * number * wide * cells) + LayerCost(num_layers=1)
     return block * PixelFilter.BLOCKS + _matmul_cost(2 * numbers * wide, positions=cells, activations=number * (numbers + wide) * cells)
 
 
@@ -141,7 +141,8 @@ def tiny_decoder_layers(config: TinyDecoderConfig, latents: Grid, *, number: int
     for wide, following, factor in zip(widths, widths[1:], config.time_factors, strict=False):
         size = number * positions * wide
         layers += (
-            _matmul_cost(98 * wide + 12 * wide**2, positions=positions, activations=8 * size) + LayerCost(count=5, largest=4 * size)
+            _matmul_cost(98 * wide + 12 * wide**2, positions=positions, activations=8 * size)
+            + LayerCost(num_layers=5, largest_activation=4 * size)
         ) * BLOCKS
         layers += _matmul_cost(36 * wide * following, positions=positions, activations=size + 8 * number * positions * following)
         layers += _matmul_cost(factor * following**2, positions=4 * positions)
@@ -151,7 +152,7 @@ def tiny_decoder_layers(config: TinyDecoderConfig, latents: Grid, *, number: int
     return (
         layers
         + _matmul_cost(9 * widths[-1] * numbers, positions=positions, activations=size + 3 * FLOAT32_BYTES * positions * numbers)
-        + LayerCost(largest=size)
+        + LayerCost(largest_activation=size)
     )
 
 
@@ -204,11 +205,13 @@ def backbone_layers(config: BackboneConfig, *, tokens: int, guides: int = 0) -> 
     square = wide**2
     feed_forward = 2 * config.feed_forward * wide**2
     attention = (
-        _matmul_cost(6 * square + feed_forward, positions=both) + _matmul_cost(2 * square, positions=CAPTION_TOKENS) + LayerCost(count=10)
+        _matmul_cost(6 * square + feed_forward, positions=both)
+        + _matmul_cost(2 * square, positions=CAPTION_TOKENS)
+        + LayerCost(num_layers=10)
     )
-    convolution = _matmul_cost(27 * square, positions=tokens) + _matmul_cost(feed_forward, positions=both) + LayerCost(count=4)
+    convolution = _matmul_cost(27 * square, positions=tokens) + _matmul_cost(feed_forward, positions=both) + LayerCost(num_layers=4)
     ends = _matmul_cost(2 * numbers * wide, positions=both) + LayerCost(
-        weights=10 * square + wide * (512 + config.text_width + numbers), count=8
+        weights=10 * square + wide * (512 + config.text_width + numbers), num_layers=8
     )
     return attention * config.attention_blocks + convolution * config.convolution_blocks + ends
 

@@ -75,7 +75,7 @@ def estimate_needs(recipe: ModelRecipe, footage: Footage | None, target: TargetD
 def has_enough_training(needs: RunNeeds) -> bool:
     """Return whether the phases get enough training: all their default steps, or at least MIN_STEPS_FRACTION and MIN_EPOCHS."""
     recipe = needs.recipe
-    fraction = sum(recipe.parts[phase].steps for phase in PHASES) / sum(recipe.sized.steps[phase] for phase in PHASES)
+    fraction = sum(recipe.parts[phase].steps for phase in PHASES) / sum(recipe.preset.steps[phase] for phase in PHASES)
     return fraction >= 1 or (fraction >= MIN_STEPS_FRACTION and needs.epochs >= MIN_EPOCHS)
 
 
@@ -111,7 +111,7 @@ class _Planner:
         is_chosen = recipe.save_every_seconds != ModelRecipe.model_fields["save_every_seconds"].default
         if "save_every_seconds" in self.user_settings or (is_chosen and not REPLANNING_SETTINGS & self.user_settings.keys()):
             return recipe
-        needs = self._needs(recipe) if self.target.is_timed else RunNeeds.of(recipe, self.footage, speed=inf)
+        needs = self._needs(recipe) if self.target.has_stable_speed else RunNeeds.of(recipe, self.footage, speed=inf)
         minutes = ceil(needs.checkpoint_seconds("simple") / MAX_CHECKPOINT_TIME_FRACTION / 60)
         return recipe.model_copy(
             update={"save_every_seconds": min(max(60.0 * minutes, recipe.save_every_seconds), MAX_CHECKPOINT_INTERVAL)}
@@ -119,7 +119,7 @@ class _Planner:
 
     def with_time(self, recipe: ModelRecipe, seconds: float) -> ModelRecipe:
         """Return the recipe at the largest resolution that gets enough steps in this time, or else at the smallest."""
-        if not self.target.is_timed:
+        if not self.target.has_stable_speed:
             raise InvalidRequestError(
                 f"time needs the speed of a GPU, and that of {self.target.name} is not known; name one, such as card=gtx1070, or "
                 "give --steps instead",
@@ -184,7 +184,7 @@ class _Planner:
         return None
 
     def _fits(self, recipe: ModelRecipe, part: str, memory_budget: float) -> bool:
-        is_choice = recipe.parts[part].rows > 1 and not self._is_wished(part, "at_once")
+        is_choice = recipe.parts[part].micro_batch > 1 and not self._is_wished(part, "at_once")
         return self._peak(recipe, part) * (MEMORY_SAFETY_FACTOR if is_choice else 1) <= memory_budget
 
     def _peak(self, recipe: ModelRecipe, part: str) -> float:
@@ -196,13 +196,13 @@ class _Planner:
         if self._is_wished(part, "at_once"):
             yield recipe
             return
-        for rows in range(settings.batch if is_anew else settings.rows, 0, -1):
+        for rows in range(settings.batch if is_anew else settings.micro_batch, 0, -1):
             if settings.batch % rows == 0:
                 yield _with_parts(recipe, {part: {"at_once": None if rows == settings.batch else rows}})
 
     def _with_steps(self, recipe: ModelRecipe, seconds: float) -> ModelRecipe:
         """Multiply the default steps of all parts by the largest factor that the time allows."""
-        defaults = {part: recipe.sized.steps[part] for part in recipe.parts if not self._is_wished(part, "steps")}
+        defaults = {part: recipe.preset.steps[part] for part in recipe.parts if not self._is_wished(part, "steps")}
 
         def scaled(factor: float) -> ModelRecipe:
             steps = {part: own * (min(factor, 1) if part in UNSCALED_PARTS else factor) for part, own in defaults.items()}

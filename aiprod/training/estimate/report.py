@@ -55,7 +55,7 @@ def part_rows(needs: RunNeeds, parts: Sequence[str]) -> list[tuple[str, ...]]:
     for part in parts:
         settings = needs.recipe.parts[part]
         seconds = needs.seconds_of(part)
-        counts = (settings.steps, settings.batch, settings.rows)  # `rows` is the micro-batch size
+        counts = (settings.steps, settings.batch, settings.micro_batch)
         time_text = "-" if isnan(needs.speed) else format_duration(seconds)
         rows.append((part, *map(str, counts), format_bytes(needs.steps[part].peak), time_text))
     return rows

@@ -27,7 +27,7 @@ from aiprod.training.objectives.backbones import GRID
 from aiprod.training.objectives.flow import MAX_KEYFRAMES
 from aiprod.training.pretrain.part_objectives import AUDIO_LATENTS, FULL_RESOLUTION_TOKEN_FACTOR
 from aiprod.training.pretrain.part_recipes import CONDITIONING_PROBABILITIES, tiny_decoder_config
-from aiprod.training.pretrain.parts import CAMERAS, OPTIONAL_CONTROLS, PHASES
+from aiprod.training.pretrain.parts import CAMERA_PARTS, OPTIONAL_CONTROLS, PHASES
 from aiprod.training.pretrain.recipe import ModelRecipe
 from aiprod.training.pretrain.sizes import Crop
 from aiprod_components.models.activations import BLOCK_INPUT_BYTES, activation_bytes
@@ -48,7 +48,7 @@ class BatchCost:
     flops: float
     layers: float  # number of times that a layer runs, forward or backward; each run takes CPU time to launch
     activations: float  # bytes of activations on the device when the backward pass begins
-    working: float = 0  # bytes of activations that are still on the device when the backward pass ends
+    remaining_activations: float = 0  # bytes of activations that are still on the device when the backward pass ends
     offloaded: float = 0  # bytes of activations that are offloaded to RAM
 
     def mixed(self, other: "BatchCost", *, fraction: float) -> "BatchCost":
@@ -89,17 +89,21 @@ def step_needs(recipe: ModelRecipe, part: str, *, workers: int = 1) -> StepNeeds
     settings = recipe.parts[part]
     work = PART_COSTS[part](recipe, part)
     batch = work.batch
-    batches = settings.batch // settings.rows
+    batches = settings.batch // settings.micro_batch
     weights = FLOAT32_BYTES * (work.trained + work.frozen)
     gradients = FLOAT32_BYTES * work.trained
-    state = gradients * (1 + OPTIMIZER_MOMENTS[recipe.sized.optimizer])  # optimizer state and EMA
+    state = gradients * (1 + OPTIMIZER_MOMENTS[recipe.preset.optimizer])  # optimizer state and EMA
     if recipe.offloaded:
         peak = weights + batch.activations
         on_host = 2 * gradients + state + batch.offloaded
         copied = gradients + batches * (gradients + 2 * batch.offloaded)
     else:
         # The first micro-batch allocates its gradients while it frees its activations.
-        peak = weights + state + (batch.activations + gradients if batches > 1 else max(batch.activations, batch.working + gradients))
+        peak = (
+            weights
+            + state
+            + (batch.activations + gradients if batches > 1 else max(batch.activations, batch.remaining_activations + gradients))
+        )
         on_host = copied = 0
     if workers > 1:
         peak += 2 * gradients  # DDP's buckets, and the gradients until they are copied there
@@ -114,7 +118,7 @@ def latent_grid_of(recipe: ModelRecipe, *, is_half: bool) -> Grid:
 
 def forward_flops(recipe: ModelRecipe, *, is_half: bool) -> float:
     """Return the FLOPs of one pass of the denoiser over a clip."""
-    config = recipe.sized.backbone
+    config = recipe.preset.backbone
     tokens = _tokens(config, latent_grid_of(recipe, is_half=is_half))
     return backbone_layers(config, tokens=tokens).flops + attention_flops(config, tokens=tokens)
 
@@ -141,20 +145,20 @@ def _window(recipe: ModelRecipe, crop: Crop) -> Grid:
 
 def _plain(recipe: ModelRecipe, part: str, layers: LayerCost) -> PartCost:
     """Count a network without checkpointing, all of whose weights are trained."""
-    rows = recipe.parts[part].rows
-    activations = rows * (layers.activations + 3 * layers.largest) + _narrowed(recipe, layers.weights)
-    return PartCost(BatchCost(rows, 3 * rows * layers.flops, 3 * layers.count, activations), layers.weights, layers.buffers)
+    rows = recipe.parts[part].micro_batch
+    activations = rows * (layers.activations + 3 * layers.largest_activation) + _narrowed(recipe, layers.weights)
+    return PartCost(BatchCost(rows, 3 * rows * layers.flops, 3 * layers.num_layers, activations), layers.weights, layers.buffers)
 
 
 def _vae(recipe: ModelRecipe, part: str) -> PartCost:
-    encoder, decoder = vae_layers(recipe.sized.vae, _window(recipe, recipe.sized.vae_crop), number=_number(recipe))
+    encoder, decoder = vae_layers(recipe.preset.vae, _window(recipe, recipe.preset.vae_crop), number=_number(recipe))
     return _plain(recipe, part, encoder + decoder)
 
 
 def _upsampler(recipe: ModelRecipe, part: str) -> PartCost:
     """Count the upsampler's step, in which the VAE first encodes each window at both sizes."""
-    size = recipe.sized
-    rows = recipe.parts[part].rows
+    size = recipe.preset
+    rows = recipe.parts[part].micro_batch
     frames, height, width = window = _window(recipe, size.upsampler_crop)
     encoder, decoder = vae_layers(size.vae, window, number=_number(recipe))
     low = (ceil(frames / GRID.time), height // GRID.space // 2, width // GRID.space // 2)
@@ -163,7 +167,7 @@ def _upsampler(recipe: ModelRecipe, part: str) -> PartCost:
     batch = replace(
         work.batch,
         flops=work.batch.flops + 1.25 * rows * encoder.flops,
-        layers=work.batch.layers + 2 * encoder.count,
+        layers=work.batch.layers + 2 * encoder.num_layers,
         activations=max(work.batch.activations, encoding),
     )
     return PartCost(batch, work.trained, work.frozen + _numbers(encoder + decoder))
@@ -171,25 +175,25 @@ def _upsampler(recipe: ModelRecipe, part: str) -> PartCost:
 
 def _preview(recipe: ModelRecipe, part: str) -> PartCost:
     """Count the preview's step, in which only the VAE computes, one window at a time and in float32."""
-    window = _window(recipe, recipe.sized.vae_crop)
-    rows = recipe.parts[part].rows
-    encoder, decoder = vae_layers(recipe.sized.vae, window, number=FLOAT32_BYTES)
+    window = _window(recipe, recipe.preset.vae_crop)
+    rows = recipe.parts[part].micro_batch
+    encoder, decoder = vae_layers(recipe.preset.vae, window, number=FLOAT32_BYTES)
     vae = encoder + decoder
-    return PartCost(BatchCost(rows, rows * vae.flops, rows * vae.count, _vae_working(vae, window)), trained=0, frozen=_numbers(vae))
+    return PartCost(BatchCost(rows, rows * vae.flops, rows * vae.num_layers, _vae_working(vae, window)), trained=0, frozen=_numbers(vae))
 
 
 def _tiny_decoder(recipe: ModelRecipe, part: str) -> PartCost:
     """Count the tiny decoder's step, in which the VAE first encodes and decodes each window."""
-    rows = recipe.parts[part].rows
-    frames, height, width = window = _window(recipe, recipe.sized.vae_crop)
-    encoder, decoder = vae_layers(recipe.sized.vae, window, number=_number(recipe))
+    rows = recipe.parts[part].micro_batch
+    frames, height, width = window = _window(recipe, recipe.preset.vae_crop)
+    encoder, decoder = vae_layers(recipe.preset.vae, window, number=_number(recipe))
     vae = encoder + decoder
     latents = (ceil(frames / GRID.time), height // GRID.space, width // GRID.space)
     work = _plain(recipe, part, tiny_decoder_layers(tiny_decoder_config(recipe), latents, number=_number(recipe)))
     batch = replace(
         work.batch,
         flops=work.batch.flops + rows * vae.flops,
-        layers=work.batch.layers + vae.count,
+        layers=work.batch.layers + vae.num_layers,
         activations=max(work.batch.activations, rows * _vae_working(vae, window)),
     )
     return PartCost(batch, work.trained, _numbers(vae))
@@ -198,7 +202,7 @@ def _tiny_decoder(recipe: ModelRecipe, part: str) -> PartCost:
 def _vae_working(layers: LayerCost, window: Grid) -> float:
     """Return the bytes of a VAE's pass without gradients."""
     frames, height, width = window
-    return 6 * layers.largest + 4 * FLOAT32_BYTES * 3 * frames * height * width
+    return 6 * layers.largest_activation + 4 * FLOAT32_BYTES * 3 * frames * height * width
 
 
 def _numbers(layers: LayerCost) -> float:
@@ -206,12 +210,12 @@ def _numbers(layers: LayerCost) -> float:
 
 
 def _audio_vae(recipe: ModelRecipe, part: str) -> PartCost:
-    return _plain(recipe, part, audio_vae_layers(recipe.sized.audio_vae, latents=AUDIO_LATENTS, number=_number(recipe)))
+    return _plain(recipe, part, audio_vae_layers(recipe.preset.audio_vae, latents=AUDIO_LATENTS, number=_number(recipe)))
 
 
 def _vocoder(recipe: ModelRecipe, part: str) -> PartCost:
-    frames = AUDIO_LATENTS * 2**recipe.sized.audio_vae.halvings
-    return _plain(recipe, part, vocoder_layers(recipe.sized.vocoder, frames=frames, number=_number(recipe)))
+    frames = AUDIO_LATENTS * 2**recipe.preset.audio_vae.halvings
+    return _plain(recipe, part, vocoder_layers(recipe.preset.vocoder, frames=frames, number=_number(recipe)))
 
 
 def _backbone(
@@ -244,39 +248,39 @@ def _backbone(
     forward = 1 + recipe.checkpointing
     flops = layers.flops * (forward + (2 if lora is None else 1)) + 2 * (lora or 0) * both * (forward + 2)
     flops += attention_flops(config, tokens=both) * (forward + ATTENTION_BACKWARD_FACTOR)
-    return BatchCost(rows, rows * flops, layers.count * (forward + 2), held - offloaded, working, offloaded)
+    return BatchCost(rows, rows * flops, layers.num_layers * (forward + 2), held - offloaded, working, offloaded)
 
 
 def _with_stills(recipe: ModelRecipe, *, is_half: bool, rows: int, lora: int | None = None) -> BatchCost:
     """Count a batch of the denoiser, to some of which keyframes are appended."""
-    config = recipe.sized.backbone
+    config = recipe.preset.backbone
     latents = latent_grid_of(recipe, is_half=is_half)
     usual = _backbone(recipe, config, latents, rows=rows, guides=CONDITIONING_PROBABILITIES.stills * (1 + MAX_KEYFRAMES) / 2, lora=lora)
     return usual.mixed(_backbone(recipe, config, latents, rows=rows, guides=MAX_KEYFRAMES, lora=lora), fraction=0)
 
 
 def _denoiser_weights(recipe: ModelRecipe) -> float:
-    return backbone_layers(recipe.sized.backbone, tokens=0).weights
+    return backbone_layers(recipe.preset.backbone, tokens=0).weights
 
 
 def _lora(recipe: ModelRecipe, *, with_convolutions: bool) -> int:
-    return lora_weights(recipe.sized.backbone, rank=recipe.sized.rank, with_convolutions=with_convolutions)
+    return lora_weights(recipe.preset.backbone, rank=recipe.preset.rank, with_convolutions=with_convolutions)
 
 
 def _phase(recipe: ModelRecipe, part: str) -> PartCost:
-    rows = recipe.parts[part].rows
+    rows = recipe.parts[part].micro_batch
     weights = _denoiser_weights(recipe)
     lora = _lora(recipe, with_convolutions=True) if part == "refinement" else None
     half = _with_stills(recipe, is_half=True, rows=rows, lora=lora)
     full = _with_stills(recipe, is_half=False, rows=max(rows // FULL_RESOLUTION_TOKEN_FACTOR, 1), lora=lora)
-    batch = half.mixed(full, fraction=recipe.sized.full_fraction)
+    batch = half.mixed(full, fraction=recipe.preset.full_fraction)
     return PartCost(batch, weights) if lora is None else PartCost(batch, lora, weights)
 
 
 def _refiner(recipe: ModelRecipe, part: str) -> PartCost:
-    rows = recipe.parts[part].rows
+    rows = recipe.parts[part].micro_batch
     batch = _with_stills(recipe, is_half=False, rows=rows)
-    upsampler = upsampler_layers(recipe.sized.upsampler, latent_grid_of(recipe, is_half=True), number=_number(recipe))
+    upsampler = upsampler_layers(recipe.preset.upsampler, latent_grid_of(recipe, is_half=True), number=_number(recipe))
     return PartCost(replace(batch, flops=batch.flops + rows * upsampler.flops), _denoiser_weights(recipe), _numbers(upsampler))
 
 
@@ -284,27 +288,27 @@ def _distilled(recipe: ModelRecipe, part: str) -> PartCost:
     lora = _lora(recipe, with_convolutions=True)
     latents = latent_grid_of(recipe, is_half=True)
     return PartCost(
-        _backbone(recipe, recipe.sized.backbone, latents, rows=recipe.parts[part].rows, lora=lora), lora, _denoiser_weights(recipe)
+        _backbone(recipe, recipe.preset.backbone, latents, rows=recipe.parts[part].micro_batch, lora=lora), lora, _denoiser_weights(recipe)
     )
 
 
 def _control(recipe: ModelRecipe, part: str) -> PartCost:
     lora = _lora(recipe, with_convolutions=False)
     latents = latent_grid_of(recipe, is_half=True)
-    batch = _backbone(recipe, recipe.sized.backbone, latents, rows=recipe.parts[part].rows, guides=latents[0], lora=lora)
+    batch = _backbone(recipe, recipe.preset.backbone, latents, rows=recipe.parts[part].micro_batch, guides=latents[0], lora=lora)
     return PartCost(batch, lora, _denoiser_weights(recipe))
 
 
 def _camera(recipe: ModelRecipe, part: str) -> PartCost:
     lora = _lora(recipe, with_convolutions=True)
-    return PartCost(_with_stills(recipe, is_half=True, rows=recipe.parts[part].rows, lora=lora), lora, _denoiser_weights(recipe))
+    return PartCost(_with_stills(recipe, is_half=True, rows=recipe.parts[part].micro_batch, lora=lora), lora, _denoiser_weights(recipe))
 
 
 def _audio(recipe: ModelRecipe, part: str) -> PartCost:
     """Count a step of the audio stream, beside a video pass without gradients. `listening` needs gradients through both."""
-    size = recipe.sized
-    rows = recipe.parts[part].rows
-    stream = recipe.sized.sound_stream
+    size = recipe.preset
+    rows = recipe.parts[part].micro_batch
+    stream = recipe.preset.sound_stream
     latents = latent_grid_of(recipe, is_half=True)
     audio_latents = (round(recipe.video.seconds * size.audio_vae.latent_rate), 1, 1)
     unit = rows * _tokens(size.backbone, latents) * size.backbone.width
@@ -328,7 +332,7 @@ def _audio(recipe: ModelRecipe, part: str) -> PartCost:
     following = AUDIO_DRAWS_PER_CLIP * (audio.activations + unit * bridges * _number(recipe) + _narrowed(recipe, look))
     activations = seen + max(following, unit * NO_GRAD_BYTES)
     return PartCost(
-        BatchCost(rows, flops, layers.count + AUDIO_DRAWS_PER_CLIP * audio.layers, activations, working=activations / 3),
+        BatchCost(rows, flops, layers.num_layers + AUDIO_DRAWS_PER_CLIP * audio.layers, activations, remaining_activations=activations / 3),
         own,
         frozen + listen,
     )
@@ -349,5 +353,5 @@ PART_COSTS: Mapping[str, Callable[[ModelRecipe, str], PartCost]] = {
     "listening": _audio,
     "tiny_decoder": _tiny_decoder,
     **dict.fromkeys(OPTIONAL_CONTROLS, _control),
-    **dict.fromkeys(CAMERAS, _camera),
+    **dict.fromkeys(CAMERA_PARTS, _camera),
 }

@@ -18,7 +18,7 @@ from aiprod.training.data.cache import default_inspection_cache
 from aiprod.training.data.check import Clip, check_clips
 from aiprod.training.data.prompts import as_prompt, with_prompts
 from aiprod.training.data.rows import Row, check_text_encoding, normalize_caption, read_rows
-from aiprod.training.data.triggers import PLACEHOLDER
+from aiprod.training.data.triggers import TRIGGER_PLACEHOLDER
 from aiprod.training.engine.starts import CLIPS_FILE, RECIPE_FILE, clip_key, read_recorded_clips, write_recorded_clips
 from aiprod.training.finetune.recipe import TuningRecipe
 from aiprod_components.errors import InvalidRequestError, shown
@@ -41,7 +41,7 @@ class Watcher(Protocol):
         """Show a warning. Unlike `say`, this is shown even if ordinary messages are turned off."""
         ...
 
-    def counted(self, what: str, total: int) -> AbstractContextManager[Callable[[int], None]]:
+    def progress_bar(self, what: str, total: int) -> AbstractContextManager[Callable[[int], None]]:
         """Show a progress bar inside the block. It yields a function that takes the number of items done."""
         ...
 
@@ -67,7 +67,7 @@ def check_dataset(recipe: TuningRecipe, family: Family, watcher: Watcher, *, fol
     if is_resumed and recipe.directory is None:
         rows = list(_with_recorded_captions(rows, Path(recipe.data), folder=folder))
     check_text_encoding(rows, recorded=recorded)
-    with watcher.counted("checking clips", len(rows)) as watch:
+    with watcher.progress_bar("checking clips", len(rows)) as watch:
         clips = check_clips(
             rows,
             make_buckets(family, largest=VideoShape(**recipe.size.model_dump())),
@@ -148,7 +148,7 @@ def check_captions(clips: Sequence[Clip]) -> None:
             f"with --caption, or take them away{''.join(f'; {note}' for note in wordless[0].notes)}",
             field="caption",
         )
-    if unfilled := [clip.row.name for clip in clips if clip.bucket is not None and any(map(PLACEHOLDER.search, clip.row.captions))]:
+    if unfilled := [clip.row.name for clip in clips if clip.bucket is not None and any(map(TRIGGER_PLACEHOLDER.search, clip.row.captions))]:
         raise InvalidRequestError(f"the caption of {unfilled[0]} has [trigger]; name the word for it with --trigger", field="trigger")
 
 

@@ -37,7 +37,7 @@ class Estimate:
 
     memory: float  # bytes on the device
     seconds: float  # training time, without making samples
-    timed_on: str  # the device that the time is for
+    device_name: str  # the device that the time is for
 
 
 def estimate_run(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, workers: int = 1) -> Estimate:

@@ -24,7 +24,7 @@ from aiprod_components.files.user_files import replacing
 from aiprod_components.lora.description import REFERENCE_FACTOR, describe_lora
 from aiprod_components.lora.files import Lora, save_lora
 
-COMPONENT = "denoiser"  # the network that is fine-tuned
+TUNED_NETWORK = "denoiser"
 PREFIX = "diffusion_model."  # ComfyUI and diffusers expect this prefix in a LoRA's keys
 MIN_EFFECT = 1e-4  # min relative change of the network's output; nobody would see a smaller one
 
@@ -71,12 +71,12 @@ def export_weights(network: Any, folder: Path, *, family: Family) -> Family:
     staged = folder / ".weights.partial"
     shutil.rmtree(staged, ignore_errors=True)
     staged.mkdir(parents=True)
-    hooks_of(family).save(network, weights, staged / family.networks_of(COMPONENT)[0])
+    hooks_of(family).save(network, weights, staged / family.networks_of(TUNED_NETWORK)[0])
     for part in sorted(staged.iterdir()):
         with replacing(folder / part.name) as partial:
             shutil.move(part, partial)
     staged.rmdir()
-    return with_weights(family, COMPONENT, folder)
+    return with_weights(family, TUNED_NETWORK, folder)
 
 
 def _check_factors(lora: Lora) -> None:
@@ -88,7 +88,7 @@ def _check_factors(lora: Lora) -> None:
 
 
 def _metadata(expert: Expert[Family], reference: Reference | None) -> Mapping[str, str]:
-    own = {"component": COMPONENT}
+    own = {"component": TUNED_NETWORK}
     if hooks_of(expert.family).names_family:
         own["family"] = expert.family.lora_family
     if expert.noise is not None:
@@ -102,7 +102,7 @@ def _metadata(expert: Expert[Family], reference: Reference | None) -> Mapping[st
 def _check_file(file: Path, lora: Lora, *, family: Family) -> None:
     """Read the file as a server does, and as the other programs do that know the model."""
     described = describe_lora(
-        file, family=family.lora_family, weights={COMPONENT: family.changeable_shapes(COMPONENT)}, read_layout=family.read_lora
+        file, family=family.lora_family, weights={TUNED_NETWORK: family.changeable_shapes(TUNED_NETWORK)}, read_layout=family.read_lora
     )
     if described.fault is not None:
         raise CheckpointError(f"{file} was written and does not fit: {described.fault}; this is a bug of the trainer")

@@ -27,8 +27,8 @@ from aiprod.training.data.cache import Example, read_conditioning, read_embeds, 
 from aiprod.training.data.entries import read_cache_entry
 from aiprod.training.data.triggers import without_trigger
 from aiprod.training.engine.adapters import Adapters
-from aiprod.training.engine.loop import Loss, step_rng
-from aiprod.training.engine.loss_weights import Stress, weigh_changes
+from aiprod.training.engine.loop import BatchLoss, step_rng
+from aiprod.training.engine.loss_weights import LossEmphasis, weigh_changes
 from aiprod.training.engine.ranks import all_reduce_sum, own_shard
 from aiprod.training.finetune.batches import Batches
 from aiprod.training.finetune.recipe import TuningRecipe
@@ -62,7 +62,7 @@ class ClipErrors:
     each: Float[Tensor, "R"]  # the error of each clip in `rows`
     preserved: tuple[int, ...] = ()  # indices of the clips whose prompt is preserved
 
-    def loss(self, all_errors: Float[Tensor, "B"], stress: Stress) -> Float[Tensor, ""]:
+    def loss(self, all_errors: Float[Tensor, "B"], stress: LossEmphasis) -> Float[Tensor, ""]:
         """Return this rank's contribution to the batch's weighted mean error.
 
         `all_errors` has the errors of all ranks' clips. `stress` has the recipe's settings for weighting the loss.
@@ -106,12 +106,12 @@ class FlowLoss:
         self._bounds = levels
         self.batches = Batches(examples, size=recipe.batch, steps=recipe.steps * recipe.accumulation, seed=recipe.seed)
 
-    def loss(self, step: int) -> Loss:
+    def loss(self, step: int) -> BatchLoss:
         """Return the loss of a batch. If some clips' errors are not finite, it names only those."""
         errors = self.errors(step)
         of_clips = errors.of_all_ranks()
         broken = tuple(name for name, is_finite in zip(errors.clips, of_clips.isfinite().tolist(), strict=True) if not is_finite)
-        return Loss(errors.loss(of_clips, self._recipe.stress), {"loss": of_clips.mean()}, broken or errors.clips)
+        return BatchLoss(errors.loss(of_clips, self._recipe.stress), {"loss": of_clips.mean()}, broken or errors.clips)
 
     def errors(self, step: int) -> ClipErrors:
         return self.errors_of(self.batches.at(step), step_rng(self._recipe.seed, step))

@@ -4,7 +4,7 @@ import re
 from collections.abc import Collection
 from pathlib import Path
 
-from aiprod.training.finetune.export import COMPONENT
+from aiprod.training.finetune.export import TUNED_NETWORK
 from aiprod.training.finetune.recipe import TuningRecipe, experts_of
 from aiprod.training.hooks import hooks_of
 from aiprod_components.errors import InvalidRequestError
@@ -83,7 +83,7 @@ def _describe(given: str, family: Family) -> LoraFile:
             known = ", ".join(family.loras) or "none"
             raise InvalidRequestError(f"from_lora {given} is neither a file nor a LoRA of {family.name}; there is {known}", field=FIELD)
         return family.lora(given)
-    weights = {COMPONENT: family.changeable_shapes(COMPONENT)}
+    weights = {TUNED_NETWORK: family.changeable_shapes(TUNED_NETWORK)}
     file = describe_lora(Path(given), family=family.lora_family, weights=weights, read_layout=family.read_lora)
     if file.fault is not None:
         raise InvalidRequestError(f"from_lora {given} does not belong to {family.name}: {file.fault}", field=FIELD)

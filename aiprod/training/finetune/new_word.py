@@ -19,14 +19,14 @@ WORD_TOKEN_FRACTION = 1 / 12  # assumed fraction of a prompt's tokens that belon
 WORD_PROJECTION = 100.0
 
 
-def word_direction(with_word: Iterable[PromptEmbeds], known: Iterable[PromptEmbeds]) -> Float[Tensor, "1 E"]:
-    """Return the direction along which the tokens of `with_word` are largest, relative to the tokens of the `known` prompts.
+def word_direction(with_word: Iterable[PromptEmbeds], without_word: Iterable[PromptEmbeds]) -> Float[Tensor, "1 E"]:
+    """Return the direction along which the tokens of `with_word` are largest, relative to the tokens of the `without_word` prompts.
 
-    `with_word` are the prompts that contain the trigger word, and `known` are prompts without it.
+    `with_word` are the prompts that contain the trigger word, and `without_word` are prompts without it.
     The direction is the top generalized eigenvector of the two sets' second-moment matrices. E is the embedding size.
     """
     word_tokens = _tokens(with_word)
-    known_tokens = _tokens(known)
+    known_tokens = _tokens(without_word)
     known_moments = known_tokens.T @ known_tokens / len(known_tokens)
     ridge = RIDGE * known_moments.diagonal().mean() * torch.eye(len(known_moments)).double()
     # After whitening, the known tokens are equally large in all directions. An ordinary eigenvector then solves the problem.

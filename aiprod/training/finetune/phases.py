@@ -8,7 +8,7 @@ import torch
 from pydantic import Field
 
 from aiprod.training.finetune.dataset import Watcher
-from aiprod.training.finetune.export import COMPONENT
+from aiprod.training.finetune.export import TUNED_NETWORK
 from aiprod.training.finetune.planner import Run, plan_run
 from aiprod.training.finetune.recipe import Name
 from aiprod.training.hooks import hooks_of
@@ -70,15 +70,15 @@ def _create_random_denoiser(curriculum: Curriculum, folder: Path) -> Path | None
     family = make_family(curriculum.model, weights=curriculum.weights)
     subfolder = folder / INITIAL_WEIGHTS_FOLDER
     hooks = hooks_of(family)
-    if family.has(COMPONENT):
+    if family.has(TUNED_NETWORK):
         return None
-    if not exists(family.file_of(COMPONENT, subfolder)):
+    if not exists(family.file_of(TUNED_NETWORK, subfolder)):
         with torch.random.fork_rng():
             torch.manual_seed(0)
             network = hooks.untrained(family)
         if network is None:
             raise InvalidRequestError(f"{curriculum.weights} has no denoiser, and {family.name} cannot begin without one", field="weights")
         subfolder.mkdir(parents=True, exist_ok=True)
-        save_model(network, subfolder / COMPONENT)
+        save_model(network, subfolder / TUNED_NETWORK)
         sync(*subfolder.iterdir(), subfolder)
     return subfolder

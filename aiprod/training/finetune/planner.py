@@ -17,15 +17,15 @@ from aiprod.training.data.split import MIN_CLIP_SECONDS
 from aiprod.training.engine import checkpoints, starts
 from aiprod.training.engine.checkpoints import saved_step
 from aiprod.training.engine.devices import check_device, device_error, machine_defaults
-from aiprod.training.engine.loop import LOG
+from aiprod.training.engine.loop import LOG_FILE
 from aiprod.training.engine.precision import check_precision
 from aiprod.training.engine.starts import check_own_folder, check_same_dataset, is_run
 from aiprod.training.finetune.dataset import Watcher, check_dataset, clip_records, order_as_last_start
 from aiprod.training.finetune.estimate import Estimate, estimate_run, free_memory
 from aiprod.training.finetune.from_lora import with_lora_layout
 from aiprod.training.finetune.recipe import (
+    DEFAULT_SAMPLE_PIPELINE,
     FULL_TUNING_RATE_FACTOR,
-    ONE_STAGE_PIPELINE,
     TuningRecipe,
     as_name,
     check_same_settings,
@@ -53,7 +53,7 @@ from aiprod_components.values import VideoShape
 
 # A run makes sample videos from prompts, to show its progress. These pipelines cannot make a video from a prompt alone.
 NON_SAMPLE_PIPELINES = {*REQUIRED_MEDIA, "text_to_audio"}
-CHECKPOINTS = "checkpoints"  # the run's subfolder for the LoRAs or weights that are saved during training
+CHECKPOINTS_FOLDER = "checkpoints"  # the run's subfolder for the LoRAs or weights that are saved during training
 DEFAULT_SAMPLE_ROUNDS = 4  # how often a run makes samples by default, not counting the samples before its first step
 # The next two defaults apply if the run teaches a trigger word: a word in the prompt that calls up the trained subject.
 # The fraction of clips that are used for prior preservation. On these clips the prompt lacks the trigger word, and the
@@ -196,7 +196,7 @@ def _names_written(recipe: TuningRecipe, family: Family) -> list[str]:
     weights = [network, f"{network}.json", f"{network}.safetensors"]
     results = weights if recipe.kind == "full" else [file.name for file in lora_files(recipe, family, folder=Path())]
     labels = [expert.label for expert in experts_of(recipe, family) if expert.label]
-    return [*starts.RUN_FILES, *checkpoints.CHECKPOINT_FILE_PATTERNS, LOG, CHECKPOINTS, *labels, *results]
+    return [*starts.RUN_FILES, *checkpoints.CHECKPOINT_FILE_PATTERNS, LOG_FILE, CHECKPOINTS_FOLDER, *labels, *results]
 
 
 def _check_repeated(run: Run, begun: TuningRecipe, *, data: str, has_steps: bool, is_phase: bool) -> None:
@@ -282,7 +282,7 @@ def make_recipe(user_settings: dict[str, Any], family: Family, *, workers: int =
         listed = begins if isinstance(begins, list | tuple) else [begins]
         content["from_lora"] = [str(Path(each).absolute()) if Path(each).is_file() else each for each in map(str, listed)]
     samples: dict[str, Any] = {"every": 1, "steps": suited.sample_steps}
-    if ONE_STAGE_PIPELINE not in family.architecture.pipelines:
+    if DEFAULT_SAMPLE_PIPELINE not in family.architecture.pipelines:
         samples["pipeline"] = default_pipeline(family)
     parts: dict[str, dict[str, Any]] = {"size": asdict(trained_shape(family)), "samples": samples}
     if teaches_word:

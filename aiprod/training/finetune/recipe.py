@@ -10,7 +10,7 @@ from typing import Annotated, Any, Literal
 from pydantic import AfterValidator, AliasChoices, Field, PositiveFloat, PositiveInt, model_validator
 
 from aiprod.training.engine.checkpoints import saved_step
-from aiprod.training.engine.loss_weights import Stress
+from aiprod.training.engine.loss_weights import LossEmphasis
 from aiprod.training.engine.starts import RECIPE_FILE, write_settings
 from aiprod.training.engine.trackers import TrackerName
 from aiprod.training.hooks import hooks_of
@@ -33,7 +33,7 @@ CHANGEABLE_FIELDS = {
     *("device", "threads", "precision", "memory", "checkpointing", "stored_as", "offloaded", "sharded"),
     *("save_every_seconds", "samples", "report_to"),
 }
-ONE_STAGE_PIPELINE = "ti2vid_one_stage"  # the default pipeline for samples
+DEFAULT_SAMPLE_PIPELINE = "ti2vid_one_stage"
 # The control signals, such as edges, that a LoRA can be trained to follow. Each is computed from single frames.
 # Optical flow is left out, because it needs pairs of frames.
 TRAINABLE_CONTROLS = tuple(name for name in CONTROLS if name != "flow")
@@ -55,7 +55,7 @@ def _check_name(name: str) -> str:
 Name = Annotated[str, AfterValidator(_check_name)]
 
 
-class Given(Strict):
+class ConditioningProbabilities(Strict):
     """How often training gives the model a clip's first frame as a condition, as in image-to-video.
 
     `first_frame` is the probability, for each clip in each step.
@@ -102,7 +102,7 @@ class Samples(Strict):
     every: PositiveInt
     prompts: tuple[str, ...] = ()
     count: int = Field(default=2, ge=0)
-    pipeline: str = ONE_STAGE_PIPELINE
+    pipeline: str = DEFAULT_SAMPLE_PIPELINE
     steps: PositiveInt | None = None  # of the sampler (None: as many as requests have by default)
 
 
@@ -142,9 +142,9 @@ class TuningRecipe(Strict):
     layers: tuple[str, ...]
     sound: bool = False  # whether the audio of clips is trained together with their video
     caption_dropout: float = Field(default=0.1, ge=0, le=1)
-    given: Given = Given()
+    given: ConditioningProbabilities = ConditioningProbabilities()
     preservation: Preservation = Preservation()
-    stress: Stress = Stress()
+    stress: LossEmphasis = LossEmphasis()
     noise_spread: PositiveFloat = 1.0  # deviation of the noise levels' log-odds; their mean follows from the number of tokens
     gradient_clip: PositiveFloat = 1.0
     ema_decay: float = Field(default=0.99, ge=0, lt=1)

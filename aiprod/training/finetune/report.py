@@ -10,7 +10,7 @@ from html import escape
 from pathlib import Path
 
 from aiprod.training.data.files import printable_name
-from aiprod.training.engine.loop import LOG, read_log
+from aiprod.training.engine.loop import LOG_FILE, read_log
 from aiprod.training.finetune.recipe import TuningRecipe
 from aiprod.training.finetune.samples import SAMPLES_FOLDER, WITHOUT_LORA_FOLDER, prompt_of
 from aiprod_components.files.user_files import CHECKSUM_PREFIX, is_foreign, numbered, with_checksum, write_file
@@ -46,7 +46,7 @@ def write_report(recipe: TuningRecipe, prompts: Sequence[str], *, folder: Path, 
     noise levels. The label names the subfolder with that denoiser's log. A model with one denoiser has the label "".
     """
     # Each denoiser's log, keyed by the prefix of its texts in the report: "high_noise: ", or "" for a model's only denoiser.
-    logs = {f"{label}: " if label else "": read_log(folder / label / LOG) for label in experts}
+    logs = {f"{label}: " if label else "": read_log(folder / label / LOG_FILE) for label in experts}
     progress = list[str]()
     for label, records in logs.items():
         last_step = max((record["step"] for record in records), default=0)

@@ -26,18 +26,18 @@ from aiprod.training.engine.ranks import count_ranks, is_rank_zero, own_shard, s
 from aiprod.training.engine.starts import record_start
 from aiprod.training.finetune.dataset import Watcher, clip_records
 from aiprod.training.finetune.estimate import format_duration
-from aiprod.training.finetune.export import COMPONENT, export_lora, export_weights
+from aiprod.training.finetune.export import TUNED_NETWORK, export_lora, export_weights
 from aiprod.training.finetune.flow import FlowLoss, training_prompts
 from aiprod.training.finetune.from_lora import load_initial_lora
 from aiprod.training.finetune.new_word import word_direction
-from aiprod.training.finetune.planner import CHECKPOINTS, Run
+from aiprod.training.finetune.planner import CHECKPOINTS_FOLDER, Run
 from aiprod.training.finetune.recipe import TuningRecipe, trained_family
 from aiprod.training.finetune.report import write_report
 from aiprod.training.finetune.resume_checks import STEP_INPUTS_KEY, describe_step_inputs, steps_taken
 from aiprod.training.finetune.samples import Sampler, TrainedModel, step_folder_name
 from aiprod.training.finetune.served_names import register_loras
 from aiprod.training.hooks import hooks_of, layer_pattern
-from aiprod.training.runs import PartToTrain, ProgressBar, Training
+from aiprod.training.runs import PartToTrain, PlannedTraining, ProgressBar
 from aiprod_components.devices.out_of_memory import is_out_of_memory
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
@@ -85,9 +85,9 @@ def result_path(run: Run) -> Path:
     return run.folder if run.recipe.kind == "full" else run.results[-1]
 
 
-def as_training(run: Run) -> Training:
-    """Wrap a planned run in the `Training` interface, which fine-tuning shares with pretraining."""
-    return Training(run.recipe.name, run.folder, run.recipe, partial(_record_start, run), partial(_parts_to_train, run))
+def as_training(run: Run) -> PlannedTraining:
+    """Wrap a planned run in the `PlannedTraining` interface, which fine-tuning shares with pretraining."""
+    return PlannedTraining(run.recipe.name, run.folder, run.recipe, partial(_record_start, run), partial(_parts_to_train, run))
 
 
 def _record_start(run: Run, watcher: Watcher) -> None:
@@ -129,7 +129,7 @@ def _parts_to_train(run: Run, watcher: Watcher) -> Generator[PartToTrain]:
 
 def _as_served(run: Run) -> TrainedModel:
     if run.recipe.kind == "full":
-        return TrainedModel(with_weights(run.family, COMPONENT, run.folder))
+        return TrainedModel(with_weights(run.family, TUNED_NETWORK, run.folder))
     return TrainedModel(replace(run.family, lora_folder=run.folder), tuple(file.stem for file in reversed(run.results)))
 
 
@@ -173,11 +173,13 @@ def _train(
     result = _Result(run, expert, flow, network, adapters)
     loop = make_loop(recipe, flow, result.trained, folder=own, observer=observer, seen=describe_step_inputs(recipe, run.family))
 
-    def watch_step(step: int, figures: StepMetrics | None) -> None:
+    def watch_step(step: int, metrics: StepMetrics | None) -> None:
         show(step)
         if sampler.prompts and (step % recipe.samples.every == 0 or step == recipe.steps):
             with loop.averaged():
-                trained = result.export(run.folder / CHECKPOINTS / ("latest" if recipe.kind == "full" else step_folder_name(step, label)))
+                trained = result.export(
+                    run.folder / CHECKPOINTS_FOLDER / ("latest" if recipe.kind == "full" else step_folder_name(step, label))
+                )
             if is_rank_zero():  # for which the others' next step waits
                 with _out_of_the_way(network.module, recipe):
                     sampler.make(step, trained, expert=label, is_new=True)
@@ -192,7 +194,7 @@ def _train(
         loop.connect()  # or DDP would expect the first step to use all layers that this pass has used
     if is_rank_zero():
         (run.folder / EXPORTED_MARKER).unlink(missing_ok=True)
-        result.set_aside(run.folder / CHECKPOINTS / step_folder_name(loop.step, label))
+        result.set_aside(run.folder / CHECKPOINTS_FOLDER / step_folder_name(loop.step, label))
     with bar as show:
         loop.run(watch=watch_step)
     with loop.averaged():
@@ -273,13 +275,13 @@ def _encode(run: Run, watcher: Watcher) -> tuple[list[Example], dict[str, Path]]
     control = None if reference is None else Control(reference.control, reference.downscale)
     texts = training_prompts(run.recipe, (caption for clip in run.used for caption in clip.row.captions))
     if count_ranks() > 1:  # each encodes some, and then all find everything
-        with watcher.counted("encoding clips", len(own_shard(run.used))) as watch:
+        with watcher.progress_bar("encoding clips", len(own_shard(run.used))) as watch:
             cache.encode_clips(own_shard(run.used), control=control, watch=watch)
         cache.encode_texts(own_shard(texts), watch=lambda done: None)
         wait_for_all()
-    with watcher.counted("encoding clips", len(run.used)) as watch:
+    with watcher.progress_bar("encoding clips", len(run.used)) as watch:
         examples = cache.encode_clips(run.used, control=control, watch=watch)
-    with watcher.counted("encoding captions", len(texts)) as watch:
+    with watcher.progress_bar("encoding captions", len(texts)) as watch:
         return examples, cache.encode_texts(texts, watch=watch)
 
 
@@ -297,7 +299,7 @@ def _attach_adapters(run: Run, network: TrainedNetwork, prompts: Mapping[str, Pa
         captions = {caption for clip in run.used for caption in clip.row.captions}
         with_word, known = ([read_embeds(file) for text, file in prompts.items() if (text in captions) == new] for new in (True, False))
         fixed[reader] = word_direction(with_word, known)
-    return Adapters(network.module, modules=modules, rank=run.recipe.rank, fixed=fixed).to(run.recipe.device)
+    return Adapters(network.module, modules=modules, rank=run.recipe.rank, frozen_down=fixed).to(run.recipe.device)
 
 
 class _Result:

@@ -8,7 +8,7 @@ import filecmp
 from pathlib import Path
 
 from aiprod.training.engine.starts import is_run
-from aiprod.training.finetune.planner import CHECKPOINTS
+from aiprod.training.finetune.planner import CHECKPOINTS_FOLDER
 from aiprod.training.finetune.recipe import TuningRecipe, lora_files
 from aiprod_components.families.base import Family
 from aiprod_components.lora.trained import owner_of, publish, published_loras
@@ -58,4 +58,4 @@ def _is_own(version: Path, file: Path) -> bool:
     owner = owner_of(version)
     if owner is not None and owner != folder.resolve() and is_run(owner):
         return False
-    return any(filecmp.cmp(version, own, shallow=False) for own in (file, *folder.glob(f"{CHECKPOINTS}/*/{file.name}")))
+    return any(filecmp.cmp(version, own, shallow=False) for own in (file, *folder.glob(f"{CHECKPOINTS_FOLDER}/*/{file.name}")))

@@ -35,7 +35,7 @@ DRAFTS_PER_FILE = 8  # drafts that are generated together, and cached in one fil
 
 @dataclass(frozen=True)
 class LabelledDrafts:
-    """Holds drafts with the judge's labels."""
+    """Holds drafts with the judge's labels. The fields' names are the keys of the cache files."""
 
     frames: UInt8[Tensor, "N T H W 3"]
     cover: UInt8[Tensor, "N T H W"]  # how much of each pixel the main object covers, from 0 to 255
@@ -99,6 +99,6 @@ def measure_frames(frames: UInt8[Tensor, "T H W 3"]) -> tuple[Float[Tensor, "T H
     if not masks:
         return torch.zeros(pixels.shape[:3]), torch.ones(len(frames), 2 + len(SHAPES))
     (track,) = track_objects(masks[:1])
-    stray = (unexplained > UNEXPLAINED_DISTANCE).sum((1, 2)) / track.mass.clamp(min=20)
-    faults = torch.column_stack([track.misfit, stray, match_shapes(keep_largest_blob(masks[0].alpha)).distances])
+    stray = (unexplained > UNEXPLAINED_DISTANCE).sum((1, 2)) / track.visible_area.clamp(min=20)
+    faults = torch.column_stack([track.wrong_pixel_fraction, stray, match_shapes(keep_largest_blob(masks[0].alpha)).distances])
     return masks[0].alpha, faults.nan_to_num(1.0).clamp(0, 1)

@@ -15,8 +15,8 @@ from aiprod_components.tensors import Waveform
 from deployments.api.playground import STATIC
 
 FOLDER = STATIC / "samples"
-FRAMES = 33  # frames per clip
-RATE = 16.0  # frames per second
+NUM_FRAMES = 33  # frames per clip
+FRAME_RATE = 16.0  # frames per second
 SAMPLE_RATE = 48_000  # audio samples per second
 IMAGE_SIDE, CLIP_SIDE = 512, 256  # height and width, in pixels
 # Size of the clip for the task "retake", which regenerates a span of time in a clip. The output has the clip's size,
@@ -51,7 +51,7 @@ def make_files() -> dict[str, bytes]:
     ball = SceneObject("ball", "orange", "big", "moves right", "slowly", start=(-0.15, 0.0))
     moving = Scene((ball,), "navy")
     pink = Scene((replace(ball, colour="pink"),), "teal")
-    left, right = render_stills([moving], seconds=[0, (FRAMES - 1) / RATE], height=IMAGE_SIDE, width=IMAGE_SIDE)[0]
+    left, right = render_stills([moving], seconds=[0, (NUM_FRAMES - 1) / FRAME_RATE], height=IMAGE_SIDE, width=IMAGE_SIDE)[0]
     return {
         "tasks.js": TASKS_JS.encode(),
         "ball-left.png": encode_still(left, format="png"),
@@ -63,11 +63,11 @@ def make_files() -> dict[str, bytes]:
 
 
 def _render_mp4(scene: Scene, *, side: int, has_audio: bool = True) -> bytes:
-    frames = render_frames([scene], num_frames=FRAMES, height=side, width=side, frame_rate=RATE)
+    frames = render_frames([scene], num_frames=NUM_FRAMES, height=side, width=side, frame_rate=FRAME_RATE)
     if not has_audio:
-        return encode_chunks([frames], frame_rate=RATE)
-    audio = render_audio(scene, num_samples=round(FRAMES / RATE * SAMPLE_RATE), sample_rate=SAMPLE_RATE)
-    return encode_chunks([frames], frame_rate=RATE, audio=Waveform(audio[None], SAMPLE_RATE))
+        return encode_chunks([frames], frame_rate=FRAME_RATE)
+    audio = render_audio(scene, num_samples=round(NUM_FRAMES / FRAME_RATE * SAMPLE_RATE), sample_rate=SAMPLE_RATE)
+    return encode_chunks([frames], frame_rate=FRAME_RATE, audio=Waveform(audio[None], SAMPLE_RATE))
 
 
 if __name__ == "__main__":

@@ -40,7 +40,7 @@ class NoiseLevels(Strict):
     highest: float = Field(default=0, ge=0, le=1)
 
 
-class Factors(Strict):
+class LoraSettings(Strict):
     """Configures a LoRA's rank and layers."""
 
     rank: PositiveInt

@@ -20,7 +20,7 @@ from torch import Tensor, nn
 from aiprod.training.data.prefetcher import Prefetcher
 from aiprod.training.engine.checkpoints import read_checkpoint
 from aiprod.training.engine.cpu_offload import MasterWeights
-from aiprod.training.engine.loop import Loop, Loss, Observer, Schedule, StepMetrics, step_rng
+from aiprod.training.engine.loop import BatchLoss, Loop, Observer, Schedule, StepMetrics, step_rng
 from aiprod.training.engine.matrix_optimizer import MatrixOptimizer
 from aiprod.training.engine.precision import autocast, check_precision, fastest_dtype, lacks_bfloat16
 from aiprod.training.engine.ranks import broadcast_weights, is_rank_zero, set_threads
@@ -103,7 +103,7 @@ class Objective[R: BaseRecipe, M: nn.Module]:
         """Compute what needs no steps. Called without gradients when a run begins, and not when it resumes."""
 
     def loss(self, step: int) -> dict[str, Tensor]:
-        """Return the figures of a batch: `loss` is minimized, all are logged. With accumulation, `step` counts batches."""
+        """Return the metrics of a batch: `loss` is minimized, all are logged. With accumulation, `step` counts batches."""
         raise NotImplementedError
 
     def name_clips(self, step: int) -> tuple[str, ...]:
@@ -112,7 +112,7 @@ class Objective[R: BaseRecipe, M: nn.Module]:
         return source.name_clips(step, self.rng(step)) if isinstance(source, NamingSource) else ()
 
     def held_out(self) -> dict[str, Tensor]:
-        """Return figures on held-out data, if there is some. Called at every checkpoint, without gradients, on the averaged weights."""
+        """Return metrics on held-out data, if there is some. Called at every checkpoint, without gradients, on the averaged weights."""
         return {}
 
     def finish(self) -> None:
@@ -133,7 +133,7 @@ class Objective[R: BaseRecipe, M: nn.Module]:
         save_lora(lora, file, metadata={"family": self.workspace.family, **header})
 
     def train(self, folder: Path, *, watch: Callable[[int], None] = lambda step: None, observer: Observer | None = None) -> StepMetrics:
-        """Train to the last step, from where the run in `folder` was, write the result, and return its figures on held-out data.
+        """Train to the last step, from where the run in `folder` was, write the result, and return its metrics on held-out data.
 
         Raises DeviceMemoryError, with the settings that need less, when the device runs out of memory.
         """
@@ -202,11 +202,11 @@ class Objective[R: BaseRecipe, M: nn.Module]:
 
         def evaluate() -> StepMetrics:
             with torch.no_grad(), autocast(recipe.device, loop.dtype):
-                figures = {name: value.item() for name, value in self.held_out().items()}
+                metrics = {name: value.item() for name, value in self.held_out().items()}
                 self.on_checkpoint(loop.step)
-            if figures:
-                loop.log(figures)
-            return figures
+            if metrics:
+                loop.log(metrics)
+            return metrics
 
         def watch_step(step: int, _: StepMetrics | None) -> None:
             watch(step)
@@ -222,9 +222,9 @@ class Objective[R: BaseRecipe, M: nn.Module]:
             for name, parameter in self.model.named_parameters() if recipe.schedule.share < 1 else ():
                 if parameter.requires_grad:
                     parameter.copy_(torch.lerp(start[name].to(self.device), parameter, recipe.schedule.share))
-            figures = evaluate()
+            metrics = evaluate()
             self.finish()
-        return figures
+        return metrics
 
     def _drawing_ahead(self, loop: Loop) -> AbstractContextManager[None]:
         if self.prefetcher is None or not self.prefetch_threads:
@@ -255,15 +255,15 @@ class Objective[R: BaseRecipe, M: nn.Module]:
         trained = [(masters or {}).get(parameter, parameter) for parameter in model.parameters() if parameter.requires_grad]
         return torch.optim.AdamW(trained, betas=(0.9, 0.98), weight_decay=decay, fused=True)
 
-    def _loss(self, step: int) -> Loss:
-        figures = self.loss(step)
-        return Loss(figures["loss"], figures, self.name_clips(step))
+    def _loss(self, step: int) -> BatchLoss:
+        metrics = self.loss(step)
+        return BatchLoss(metrics["loss"], metrics, self.name_clips(step))
 
 
 def mean_metrics(of_batches: Iterable[dict[str, Tensor]]) -> dict[str, Tensor]:
     """Return the mean of each figure over some batches; nothing if there are none."""
     found = list(of_batches)
-    return {name: torch.stack([figures[name].float() for figures in found]).mean() for name in (found[0] if found else ())}
+    return {name: torch.stack([metrics[name].float() for metrics in found]).mean() for name in (found[0] if found else ())}
 
 
 def _renamed(weights: dict[str, Tensor]) -> dict[str, Tensor]:

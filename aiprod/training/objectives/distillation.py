@@ -101,12 +101,12 @@ class DistillationObjective(Objective[DistillationRecipe, HybridBackbone]):
 
     def held_out(self) -> dict[str, Tensor]:
         """Return the loss on trajectories for the captions of held-out clips."""
-        figures = list[dict[str, Tensor]]()
+        metrics = list[dict[str, Tensor]]()
         for number, batch in enumerate(self.source.held_out()):
             lesson = self._open(f"held-out-{number}", batch, random.Random(number))()
             levels = [(number + row) % (len(self.sigmas) - 1) for row in range(len(lesson.captions))]
-            figures.append({"held_out": self.velocity_error(lesson, levels=levels)})
-        return mean_metrics(figures)
+            metrics.append({"held_out": self.velocity_error(lesson, levels=levels)})
+        return mean_metrics(metrics)
 
     def finish(self) -> None:
         self.write_lora(self.lora.as_lora(self.recipe.component), component=self.recipe.teacher)

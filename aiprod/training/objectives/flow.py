@@ -29,12 +29,12 @@ from torch import Tensor
 
 from aiprod.training.data.prefetcher import Prefetcher
 from aiprod.training.engine.adapters import Adapters
-from aiprod.training.engine.loss_weights import Stress, weigh_changes
+from aiprod.training.engine.loss_weights import LossEmphasis, weigh_changes
 from aiprod.training.objectives.backbones import (
     GRID,
-    Factors,
     Latents,
     Levels,
+    LoraSettings,
     NoiseLevels,
     predict_velocity,
     seeded_generator,
@@ -55,14 +55,14 @@ from aiprod_components.models.checkpoint import load_model, save_model
 
 MAX_GIVEN_LATENT_FRAMES = 4  # max number of latent frames that are given at the start of a clip
 MAX_KEYFRAMES = 3  # max number of keyframes per clip
-UNIFORM_WEIGHTING = Stress()  # a `Stress` says what the loss emphasizes, such as motion; this default emphasizes nothing
+UNIFORM_WEIGHTING = LossEmphasis()  # the default emphasizes nothing
 # The noise levels at which the validation loss is computed. For a refiner, they are fractions of its highest first sigma.
 HELD_OUT_LEVELS = (0.6, 0.85)
 
 PerClip = Float[Tensor, "B 1 1 1 1"]  # one value per clip
 
 
-class Given(Strict):
+class ConditioningProbabilities(Strict):
     """Holds the probabilities that frames are given as conditioning."""
 
     first: float = Field(ge=0, le=1)  # per clip: the first latent frame
@@ -81,10 +81,10 @@ class Drafts(Strict):
     highest: float = Field(gt=0, le=1)
 
 
-class Control(Factors):
+class Control(LoraSettings):
     """Configures an in-context LoRA, which learns to follow a control video while the network stays frozen.
 
-    The base class `Factors` has the LoRA's rank and layers.
+    The base class `LoraSettings` has the LoRA's rank and layers.
     """
 
     name: str  # the kind of control video, such as depth; with several kinds, such as flow+tracks, clips alternate among them
@@ -97,7 +97,7 @@ class Control(Factors):
     own_steps: bool = False
 
 
-class Camera(Factors):
+class Camera(LoraSettings):
     """Configures a LoRA that learns the one camera `move` that all its clips have."""
 
     move: str
@@ -109,12 +109,12 @@ class FlowRecipe(BaseRecipe):
     model: BackboneConfig
     start_from: str | None  # component whose weights are the initial ones
     sigmas: NoiseLevels
-    given: Given
+    given: ConditioningProbabilities
     drafts: Drafts | None = None
     control: Control | None = None
     camera: Camera | None = None
-    stress: Stress = Stress()
-    merged: Factors | None = None  # train only this LoRA, and then merge it into the weights
+    stress: LossEmphasis = LossEmphasis()
+    merged: LoraSettings | None = None  # train only this LoRA, and then merge it into the weights
     stored_as: Literal["float16", "float32"] = "float16"  # float16 would round away what a next round at a low rate learns
 
 
@@ -155,8 +155,8 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
             self.model.lora = self.lora = Adapters(self.model, rank=factors.rank, modules=factors.modules)
         if (own := recipe.control or recipe.camera) is not None and own.start_from is not None:
             self.lora.set_lora(read_lora(workspace.weights / "loras" / f"{own.start_from}.safetensors"))
-        if prompts.learnt is not None:
-            self.model.add_module("prompts", prompts.learnt)
+        if prompts.trainable_layers is not None:
+            self.model.add_module("prompts", prompts.trainable_layers)
         self.prefetcher = self._batches = Prefetcher(self.draw)
         self.upsampler = None
         if recipe.drafts is not None:
@@ -218,7 +218,7 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
             del self.model.lora
             # In RAM, since the fuser copies every weight that it changes.
             LoraFuser(self.model.cpu()).fuse([(self.lora.as_lora(recipe.component), 1.0)])
-        if self.prompts.learnt is not None:
+        if self.prompts.trainable_layers is not None:
             del self.model.prompts
             self.prompts.write(self.workspace.output)
         save_model(self.model, self.workspace.output / recipe.component, dtype=getattr(torch, recipe.stored_as))
@@ -231,7 +231,7 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
         levels: Levels,
         appended: GuideTokens | None,
         rng: random.Random,
-        stress: Stress = UNIFORM_WEIGHTING,
+        stress: LossEmphasis = UNIFORM_WEIGHTING,
     ) -> Float[Tensor, ""]:
         context = self.prompts.encode(batch.captions(rng), video=batch.video)
         clean = batch.latents.to(self.device)

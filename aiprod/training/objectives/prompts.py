@@ -15,12 +15,12 @@ from aiprod_components.values import VideoShape
 class PromptEncoder(Protocol):
     """Encodes captions for a backbone.
 
-    `learnt` holds the text encoder's layers that are trained together with the backbone, or is None if the encoder is
+    `trainable_layers` holds the text encoder's layers that are trained together with the backbone, or is None if the encoder is
     frozen.
     """
 
     @property
-    def learnt(self) -> nn.Module | None: ...
+    def trainable_layers(self) -> nn.Module | None: ...
 
     def encode(self, texts: list[str], *, video: VideoShape) -> Context:
         """Return the backbone's conditioning: the captions' embeddings, and the size and frame rate of `video`."""
@@ -34,7 +34,7 @@ class PromptEncoder(Protocol):
 class FrozenPromptEncoder:
     """Runs a frozen text encoder on every batch, without caching, for captions that never repeat."""
 
-    learnt = None
+    trainable_layers = None
 
     def __init__(self, weights: Path, *, device: torch.device) -> None:
         self._device = device

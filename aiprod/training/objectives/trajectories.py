@@ -20,19 +20,20 @@ class Trajectories:
     """Holds the latents of a batch at each of the student's K noise levels."""
 
     latents: Float[Tensor, "B K C T H W"]
-    free: Levels  # a mask, B 1 T H W: 1 for frames that are free to change (generated), and 0 for pinned (given) frames
+    # A mask, B 1 T H W: 1 for generated frames, and 0 for given ("pinned") frames. Cache files store it under this name.
+    free: Levels
 
 
 @dataclass(frozen=True)
 class Teacher:
-    """Samples with the undistilled denoiser, which takes `pace` guided Euler steps for each step of the student."""
+    """Samples with the undistilled denoiser, which takes `substeps` guided Euler steps for each step of the student."""
 
     backbone: HybridBackbone
     prompts: PromptEncoder
     sigmas: Sequence[float]  # the student's noise levels
-    pace: int  # teacher steps per student step
+    substeps: int  # teacher steps per student step
     guidance_scale: float
-    pinned_share: float  # fraction of the clips whose first frame is pinned to the real one, as in image-to-video
+    pinned_fraction: float  # fraction of the clips whose first frame is pinned to the real one, as in image-to-video
 
     @torch.no_grad()
     def sample(self, batch: Clips, captions: list[str], rng: random.Random) -> Trajectories:
@@ -42,7 +43,7 @@ class Teacher:
         x = torch.randn(shape, generator=seeded_generator(seed))
         free = torch.ones_like(x[:, :1])
         # Choose the clips whose first frame is pinned. An image (T = 1) is never chosen: nothing would be left to generate.
-        pinned = [row for row in range(len(x)) if rng.random() < self.pinned_share and shape[2] > 1]
+        pinned = [row for row in range(len(x)) if rng.random() < self.pinned_fraction and shape[2] > 1]
         if pinned:
             x[pinned, :, :1] = batch.first_frames()[pinned]
             free[pinned, :, 0] = 0.0
@@ -53,7 +54,7 @@ class Teacher:
         x = x.to(device)
         free_on_device = free.to(device)
         for start, end in pairwise(self.sigmas):
-            for sigma, next_sigma in pairwise(torch.linspace(start, end, self.pace + 1).tolist()):
+            for sigma, next_sigma in pairwise(torch.linspace(start, end, self.substeps + 1).tolist()):
                 # Take one Euler step. Pinned frames have the noise level 0, and do not change.
                 x = x + free_on_device * (next_sigma - sigma) * self._guided(x, free_on_device * sigma, contexts, batch)
             states.append(x.to(free.device))

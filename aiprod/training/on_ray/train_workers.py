@@ -14,14 +14,14 @@ from tempfile import TemporaryDirectory
 from threading import Thread
 from typing import TYPE_CHECKING, Any
 
-from aiprod.training.engine.checkpoints import CHECKPOINT
+from aiprod.training.engine.checkpoints import CHECKPOINT_FILE
 from aiprod.training.engine.ranks import is_rank_zero
 from aiprod.training.finetune.dataset import Watcher
 from aiprod.training.finetune.planner import Run
 from aiprod.training.finetune.run import as_training, result_path
 from aiprod.training.on_ray.worker_cluster import MAX_WORKER_FAILURES, enter_directory, worker_cluster
-from aiprod.training.pretrain.progress import RESULT
-from aiprod.training.runs import Training
+from aiprod.training.pretrain.progress import RESULT_FILE
+from aiprod.training.runs import PlannedTraining
 from aiprod_components import errors
 from aiprod_components.errors import AiprodError, ConfigError, UnavailableError
 from aiprod_components.extras import install_command
@@ -39,7 +39,7 @@ def finetune_on_workers(run: Run, *, workers: int, watcher: Watcher) -> Path:
     return result_path(run)
 
 
-def train_on_workers(training: Training, *, workers: int, watcher: Watcher) -> None:
+def train_on_workers(training: PlannedTraining, *, workers: int, watcher: Watcher) -> None:
     """Train a run with several workers. If the run uses GPUs, each worker gets its own.
 
     The cluster is the one that RAY_ADDRESS names, or else a new one on this machine. Raises the run's own errors, ConfigError if that
@@ -92,7 +92,7 @@ def train_on_workers(training: Training, *, workers: int, watcher: Watcher) -> N
                 watcher.say("a worker was lost; the run goes on from its last checkpoint")
 
 
-def _train(training: Training, folder: Path, directory: Path) -> None:
+def _train(training: PlannedTraining, folder: Path, directory: Path) -> None:
     """Run the training inside one worker."""
     writer = _EventWriter(folder / EVENT_LOG, is_reporting=is_rank_zero())
     try:
@@ -126,7 +126,7 @@ def _fit(trainer: "TorchTrainer", events: "_EventReader") -> None:
 
 def _last_save(folder: Path) -> float:
     """Return when the run has last saved a checkpoint, ended a part, or encoded a clip."""
-    saved = (f"{depth}{name}" for depth in ("", "*/", "*/round-*/") for name in (CHECKPOINT, RESULT))
+    saved = (f"{depth}{name}" for depth in ("", "*/", "*/round-*/") for name in (CHECKPOINT_FILE, RESULT_FILE))
     patterns = (*saved, "cache/latents/*/*/*")  # the folders of latents
     return max((file.stat().st_mtime for pattern in patterns for file in folder.glob(pattern)), default=0.0)
 
@@ -154,7 +154,7 @@ class _EventWriter:
             self.write(warning=text)
 
     @contextmanager
-    def counted(self, what: str, total: int) -> Iterator[Callable[[int], None]]:
+    def progress_bar(self, what: str, total: int) -> Iterator[Callable[[int], None]]:
         if self._is_reporting:
             self.write(what=what, total=total)
         yield lambda done: self.write(done=done) if self._is_reporting else None
@@ -191,7 +191,7 @@ class _EventReader:
                 self._watcher.warn(record["warning"])
             elif "what" in record:
                 self._bar.close()
-                self._show = self._bar.enter_context(self._watcher.counted(record["what"], record["total"]))
+                self._show = self._bar.enter_context(self._watcher.progress_bar(record["what"], record["total"]))
             elif "done" in record:
                 self._show(record["done"])
             else:

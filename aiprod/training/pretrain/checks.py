@@ -8,7 +8,7 @@ from pathlib import Path
 import torch
 
 from aiprod.training.engine import starts
-from aiprod.training.pretrain.progress import INITIAL_WEIGHTS, RUN_ENTRIES, SET_ASIDE, WEIGHTS, Progress
+from aiprod.training.pretrain.progress import INITIAL_WEIGHTS_FOLDER, RUN_ENTRIES, SET_ASIDE_FOLDER, WEIGHTS_FOLDER, Progress
 from aiprod.training.pretrain.recipe import ModelRecipe
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import ConfigError, InvalidRequestError
@@ -67,11 +67,11 @@ def _has_model_of(output: Path, progress: Progress) -> bool:
     installed_vae = output / "vae.safetensors"
     part_folders = (
         folder
-        for part in ("vae", INITIAL_WEIGHTS)
-        for pattern in (part, f"{SET_ASIDE}/*/{part}")
+        for part in ("vae", INITIAL_WEIGHTS_FOLDER)
+        for pattern in (part, f"{SET_ASIDE_FOLDER}/*/{part}")
         for folder in progress.folder.glob(pattern)
     )
-    trained_vaes = (file for folder in part_folders for file in folder.glob(f"**/{WEIGHTS}/vae.safetensors"))
+    trained_vaes = (file for folder in part_folders for file in folder.glob(f"**/{WEIGHTS_FOLDER}/vae.safetensors"))
     return not is_file(installed_vae) or any(filecmp.cmp(installed_vae, file) for file in trained_vaes)
 
 

@@ -25,7 +25,7 @@ from aiprod.training.engine.ranks import is_rank_zero
 from aiprod.training.pretrain.camera_moves import CameraMotion, camera_motion, simulate_move
 from aiprod.training.pretrain.curriculum import Difficulty, measure_difficulty
 from aiprod.training.pretrain.footage import Span
-from aiprod.training.pretrain.parts import CAMERAS
+from aiprod.training.pretrain.parts import CAMERA_PARTS
 from aiprod.training.pretrain.pixels import FrameReader, Frames, half_resolution, resized
 from aiprod.training.pretrain.recipe import ESTIMATORS
 from aiprod_components.architectures import make_family
@@ -47,9 +47,9 @@ from aiprod_components.stages import make_stage
 from aiprod_components.stages.reference import PreparedFrames, apply_estimators
 from aiprod_components.values import VideoShape
 
-HALF = "half"  # the view at half resolution, for stage 1
-FULL = "full"  # the view at full resolution
-CAMERA_MOTION = "camera motion"  # a view that stores only the camera's measured motion, and no latents
+HALF_VIEW = "half"  # the view at half resolution, for stage 1
+FULL_VIEW = "full"  # the view at full resolution
+CAMERA_MOTION_VIEW = "camera motion"  # a view that stores only the camera's measured motion, and no latents
 FLOW_STRIDE = 4  # the camera's motion is measured by optical flow, between frames that are this many frames apart
 KEYFRAMES = 4  # frames per span that are also encoded as still images
 MEASURED_LATENT_FRAMES = 3  # number of a span's first latent frames that are decoded again, to measure the VAE's error
@@ -60,8 +60,8 @@ class Encoded(NamedTuple):
 
     latents: Float[Tensor, "C T H W"]
     stills: Float[Tensor, "K C 1 H W"] | None = None  # the span's K keyframes (see KEYFRAMES), each encoded as an image
-    # Three numbers that describe the span. In the view HALF, they say how hard the span is to learn (`Difficulty`).
-    # In the view CAMERA_MOTION, they say how far the image moves (`CameraMotion`).
+    # Three numbers that describe the span. In HALF_VIEW, they say how hard the span is to learn (`Difficulty`).
+    # In CAMERA_MOTION_VIEW, they say how far the image moves (`CameraMotion`).
     measures: Float[Tensor, " 3"] | None = None
 
 
@@ -92,19 +92,19 @@ def frames_for_view(view: str, frames: Frames) -> Frames:
 
     Optical flow needs sides of at least 128 pixels, so small frames are not halved for it.
     """
-    if view == CAMERA_MOTION:
+    if view == CAMERA_MOTION_VIEW:
         return frames_for_view("flow", frames[::FLOW_STRIDE])
-    if view in CAMERAS:
-        return simulate_move(frames, CAMERAS[view])
-    if view == FULL or (view == "flow" and min(frames.shape[1:3]) < 256):
+    if view in CAMERA_PARTS:
+        return simulate_move(frames, CAMERA_PARTS[view])
+    if view == FULL_VIEW or (view == "flow" and min(frames.shape[1:3]) < 256):
         return frames
-    if view in (HALF, "flow", *ESTIMATORS):
+    if view in (HALF_VIEW, "flow", *ESTIMATORS):
         return half_resolution(frames)
     return CONTROLS[view](half_resolution(frames)[None])[0]
 
 
 class LatentStore:
-    """Caches the latents of the VAE in `weights`. A view is `HALF`, `FULL`, or the name of a control's or a camera's part.
+    """Caches the latents of the VAE in `weights`. A view is `HALF_VIEW`, `FULL_VIEW`, or the name of a control's or a camera's part.
 
     Those last views have half resolution. The cache's key is the file `encoder`, which has the same encoder as that VAE, and the
     name of a view's model in `estimators`.
@@ -135,11 +135,11 @@ class LatentStore:
         return Encoded(**{name: tensor.float() for name, tensor in tensors.items()})
 
     def measures(self, span: Span) -> Difficulty:
-        with safe_open(self._file(HALF, span), "pt") as file:
+        with safe_open(self._file(HALF_VIEW, span), "pt") as file:
             return Difficulty(*file.get_tensor("measures").tolist())
 
     def camera_motion(self, span: Span) -> CameraMotion:
-        return CameraMotion(*read_cache_entry(self._file(CAMERA_MOTION, span), name=span.file.name)["measures"].tolist())
+        return CameraMotion(*read_cache_entry(self._file(CAMERA_MOTION_VIEW, span), name=span.file.name)["measures"].tolist())
 
     def missing(self, view: str, spans: Sequence[Span]) -> list[Span]:
         return [span for span in spans if not is_cached(self._file(view, span))]
@@ -181,7 +181,7 @@ class _Encoder:
 
     def encode(self, view: str, frames: Frames, *, video: VideoShape) -> Encoded:
         """Encode what `frames_for_view` has made of a span of this shape."""
-        if view == CAMERA_MOTION:
+        if view == CAMERA_MOTION_VIEW:
             flow = self._flow_stage.flow_of(frames[None], both_ways=False, progress=NoProgress())
             return Encoded(torch.empty(0), measures=torch.tensor(camera_motion(flow.forward[0])))
         if view in ESTIMATORS:
@@ -194,7 +194,7 @@ class _Encoder:
         stills = [self._latents(frames[number : number + 1]) for number in keyframe_numbers(len(frames))]
         measures = (
             None
-            if view != HALF
+            if view != HALF_VIEW
             else torch.tensor(measure_difficulty(frames, decode(self._vae, latents[:, :, :MEASURED_LATENT_FRAMES]).to(self._device)))
         )
         return Encoded(latents[0], torch.cat(stills) if stills else None, measures)

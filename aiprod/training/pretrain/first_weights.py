@@ -6,10 +6,10 @@ from pathlib import Path
 from typing import Any
 
 from aiprod.training.pretrain.design import Design
-from aiprod.training.pretrain.parts import CAMERAS, OPTIONAL_CONTROLS, PARTS
+from aiprod.training.pretrain.parts import CAMERA_PARTS, OPTIONAL_CONTROLS, PARTS
 from aiprod.training.pretrain.recipe import ModelRecipe
 from aiprod.training.pretrain.sizes import SIZES
-from aiprod.training.pretrain.text import NAME as TEXT_ENCODER
+from aiprod.training.pretrain.text import TEXT_ENCODER_NAME
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.model_file import TOKENIZER_FILES, ModelFile
 from aiprod_components.files.presence import list_matches
@@ -22,7 +22,7 @@ def fields_of_model(folder: Path) -> dict[str, Any]:
     Raises InvalidRequestError if the folder holds no model that `--new-model` has trained.
     """
     model = ModelFile.read(folder)
-    if model is None or not all((folder / f"{name}.safetensors").is_file() for name in ("vae", "denoiser", TEXT_ENCODER)):
+    if model is None or not all((folder / f"{name}.safetensors").is_file() for name in ("vae", "denoiser", TEXT_ENCODER_NAME)):
         message = f"--weights {folder} is no model that --new-model has trained; name the --output of such a run"
         raise InvalidRequestError(message, field="weights")
     return {
@@ -44,7 +44,7 @@ def check_fits(recipe: ModelRecipe, folder: Path) -> None:
             f"a run with --weights keeps that model's design ({_design_of(folder)}); leave design out", field="design"
         )
     backbone = _backbone_of(folder)
-    if backbone == recipe.sized.backbone:
+    if backbone == recipe.preset.backbone:
         return
     # The values of --new-model are the names in SIZES. Suggest the name whose backbone is as wide as the finished model's.
     size = next((name for name, size in SIZES.items() if size.backbone.width == backbone.width), recipe.new_model)
@@ -61,9 +61,9 @@ def copy_model(folder: Path, weights: Path, *, with_audio: bool, parts: Collecti
     `parts` names what the run will train. An optional LoRA is copied only if `parts` names it. A LoRA that is not
     trained again would not match the denoiser, which the run changes.
     """
-    outdated = {*OPTIONAL_CONTROLS, *CAMERAS}.difference(parts)
+    outdated = {*OPTIONAL_CONTROLS, *CAMERA_PARTS}.difference(parts)
     copied = (part for name, part in PARTS.items() if name not in outdated and (with_audio or not part.is_audio))
-    networks = (TEXT_ENCODER, *(part.network for part in copied))
+    networks = (TEXT_ENCODER_NAME, *(part.network for part in copied))
     patterns = (*TOKENIZER_FILES, *(f"{network}.{ending}" for network in networks for ending in ("safetensors", "json")))
     for file in {file for pattern in patterns for file in list_matches(folder, pattern)}:
         target = weights / file.relative_to(folder)

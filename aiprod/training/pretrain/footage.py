@@ -18,7 +18,7 @@ from aiprod.training.data.check import Clip, check_clips, defect_warnings, has_n
 from aiprod.training.data.files import printable_name
 from aiprod.training.data.prompts import as_prompt
 from aiprod.training.data.rows import UNTRANSLATED_NOTE, Row, check_text_encoding, read_rows
-from aiprod.training.data.triggers import PLACEHOLDER
+from aiprod.training.data.triggers import TRIGGER_PLACEHOLDER
 from aiprod.training.finetune.dataset import Watcher, allow_recorded_files, check_captions
 from aiprod.training.pretrain.parts import PHASES
 from aiprod.training.pretrain.recipe import ModelRecipe
@@ -200,9 +200,9 @@ def _check(place: Path, recipe: ModelRecipe, watcher: Watcher, *, noted: Sequenc
     rows = [captioned(row) for row in allow_recorded_files(read_rows(place, encoding=recipe.encoding), noted)]
     check_text_encoding(rows, recorded=noted)
     buckets = [each for each in make_buckets(family, largest=video) if (each.width, each.height) == (video.width, video.height)]
-    with watcher.counted("checking clips", len(rows)) as watch:
+    with watcher.progress_bar("checking clips", len(rows)) as watch:
         clips = check_clips(rows, buckets, inspection_cache=default_inspection_cache(), audio=recipe.sound, with_images=False, watch=watch)
-    if unfilled := next((row.name for row in rows if any(map(PLACEHOLDER.search, row.captions))), None):
+    if unfilled := next((row.name for row in rows if any(map(TRIGGER_PLACEHOLDER.search, row.captions))), None):
         raise InvalidRequestError(f"the caption of {unfilled} has [trigger], which is for a LoRA; write the word instead", field="caption")
     check_captions(clips)
     return clips

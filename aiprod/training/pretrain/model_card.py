@@ -8,8 +8,8 @@ from collections.abc import Sequence
 
 from aiprod.training.finetune.estimate import format_duration
 from aiprod.training.markdown import as_block, as_code, as_model_card, as_sample, as_table, as_text
-from aiprod.training.model_upload import PLACEHOLDER
-from aiprod.training.pretrain.parts import CAMERAS, OPTIONAL_CONTROLS
+from aiprod.training.model_upload import REPOSITORY_PLACEHOLDER
+from aiprod.training.pretrain.parts import CAMERA_PARTS, OPTIONAL_CONTROLS
 from aiprod.training.pretrain.planner import ModelRun
 from aiprod.training.pretrain.quality import Quality
 from aiprod.training.pretrain.recipe import ESTIMATORS, ModelRecipe
@@ -25,8 +25,8 @@ METADATA = {"license": "other", "pipeline_tag": "text-to-video", "tags": ["text-
 def make_model_card(run: ModelRun, quality: Quality, videos: Sequence[str]) -> str:
     """Return the model card as Markdown. `videos` are the paths of the sample videos, one for each of the recipe's prompts."""
     recipe = run.recipe
-    size = run.recipe.sized  # the model's title and the configs of its networks
-    name = PLACEHOLDER.decode()  # publishing replaces this placeholder by the repository's name
+    size = run.recipe.preset  # the model's title and the configs of its networks
+    name = REPOSITORY_PLACEHOLDER.decode()  # publishing replaces this placeholder by the repository's name
     backbone = size.backbone
     spans = run.footage.trained  # the pieces of clips that were used for training
     # The text encoder learns an embedding for each of a fixed list of filming terms, such as "dolly zoom".
@@ -85,6 +85,6 @@ def _abilities(recipe: ModelRecipe) -> str:
     for part, estimator in recipe.estimators.items():
         arg = f"--arg {ESTIMATORS[part]}={estimator if is_named(estimator) else 'FOLDER'}"
         sentences.append(f"To find the {part} in a reference video, serve it with {as_code(arg)}.")
-    if moves := [f"`{move}`" for part, move in CAMERAS.items() if part in recipe.parts]:
+    if moves := [f"`{move}`" for part, move in CAMERA_PARTS.items() if part in recipe.parts]:
         sentences.append(f"A request's `camera` can be {', '.join(moves)}.")
     return " ".join(sentences)

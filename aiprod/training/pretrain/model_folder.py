@@ -13,7 +13,7 @@ from collections.abc import Iterable, Mapping
 from contextlib import ExitStack
 from pathlib import Path
 
-from aiprod.training.pretrain.progress import INSTALLED_FILE, SAMPLES, SET_ASIDE, WEIGHTS, Progress
+from aiprod.training.pretrain.progress import INSTALLED_FILE, SAMPLES_FOLDER, SET_ASIDE_FOLDER, WEIGHTS_FOLDER, Progress
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.model_file import MAGNITUDES_FILE, MODEL_FILE
 from aiprod_components.files.digests import digest_of_file
@@ -21,8 +21,8 @@ from aiprod_components.files.presence import exists, is_file, walk_files
 from aiprod_components.files.user_files import PARTIAL_FILE_NAME, remove_partials, replacing, sync, write_file, write_new
 
 # Glob patterns of the folders in which parts have saved weights, relative to the run's folder (see `progress.py`).
-# `PART/round-2` is a part's second round of training. `SET_ASIDE` holds parts that were started over.
-ROUND_FOLDER_GLOBS = ("*", "*/round-*", f"{SET_ASIDE}/*/*", f"{SET_ASIDE}/*/*/round-*")
+# `PART/round-2` is a part's second round of training. `SET_ASIDE_FOLDER` holds parts that were started over.
+ROUND_FOLDER_GLOBS = ("*", "*/round-*", f"{SET_ASIDE_FOLDER}/*/*", f"{SET_ASIDE_FOLDER}/*/*/round-*")
 
 
 def files_in(folders: Iterable[Path]) -> dict[Path, Path]:
@@ -72,7 +72,7 @@ class ModelFolder:
         if not exists(file := self._output / name):
             return False
         round_files = (
-            own for pattern in ROUND_FOLDER_GLOBS for own in self._progress.folder.glob(f"{pattern}/{WEIGHTS}/{glob.escape(name)}")
+            own for pattern in ROUND_FOLDER_GLOBS for own in self._progress.folder.glob(f"{pattern}/{WEIGHTS_FOLDER}/{glob.escape(name)}")
         )
         own = (each for each in (self._progress.model / name, *round_files) if each.is_file())
         return not (file.is_file() and (any(filecmp.cmp(file, each) for each in own) or digest_of_file(file) == self._digests.get(name)))
@@ -115,12 +115,12 @@ class ModelFolder:
 
     def replace_samples(self, videos: Iterable[bytes]) -> list[str]:
         """Write the model card's videos in place of the earlier ones, and return their names."""
-        self.remove([name for name in self._digests if name.startswith(f"{SAMPLES}/")])
+        self.remove([name for name in self._digests if name.startswith(f"{SAMPLES_FOLDER}/")])
         names = list[str]()
         for number, video in enumerate(videos):
-            (self._output / SAMPLES).mkdir(exist_ok=True)
-            file = write_new(self._output / SAMPLES / f"{number}.mp4", video)
-            names.append(f"{SAMPLES}/{file.name}")
+            (self._output / SAMPLES_FOLDER).mkdir(exist_ok=True)
+            file = write_new(self._output / SAMPLES_FOLDER / f"{number}.mp4", video)
+            names.append(f"{SAMPLES_FOLDER}/{file.name}")
             self._record_digests({names[-1]: digest_of_file(file)})
         return names
 

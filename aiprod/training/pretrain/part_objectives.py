@@ -27,12 +27,12 @@ from aiprod.training.objectives.vae import VAEObjective
 from aiprod.training.pretrain.audio import AudioSource, AudioStore
 from aiprod.training.pretrain.camera_moves import still_spans
 from aiprod.training.pretrain.curriculum import spans_of_phase
-from aiprod.training.pretrain.encoded import CAMERA_MOTION, FULL, HALF, LatentStore
+from aiprod.training.pretrain.encoded import CAMERA_MOTION_VIEW, FULL_VIEW, HALF_VIEW, LatentStore
 from aiprod.training.pretrain.footage import Footage, Span, pick_varied_spans
 from aiprod.training.pretrain.part_recipes import recipe_of_round
-from aiprod.training.pretrain.parts import CAMERAS, OPTIONAL_CONTROLS, PARTS, PHASES
+from aiprod.training.pretrain.parts import CAMERA_PARTS, OPTIONAL_CONTROLS, PARTS, PHASES
 from aiprod.training.pretrain.pixels import FITTED_CROPS_PER_SPAN, HELD_OUT_SPANS, CropSource, FrameReader
-from aiprod.training.pretrain.progress import TRAJECTORIES, Round
+from aiprod.training.pretrain.progress import TRAJECTORIES_FOLDER, Round
 from aiprod.training.pretrain.recipe import ModelRecipe
 from aiprod.training.pretrain.sizes import Crop
 from aiprod.training.pretrain.sources import PairSource, SpanPool, SpanSource, Stores
@@ -81,7 +81,7 @@ class PartObjectives:
         self._cache = cache
         self._encoder = encoder
         self._watcher = watcher
-        self._size = recipe.sized
+        self._size = recipe.preset
         self._device = torch.device(recipe.device)
         self._validation_spans = pick_varied_spans(footage.held_out, HELD_OUT_SPANS)
         # The spans for the phases of the denoiser's training. Pick at most one span for each example that those phases
@@ -112,7 +112,7 @@ class PartObjectives:
             "listening": self._audio,
             "tiny_decoder": self._tiny_decoder,
             **dict.fromkeys(OPTIONAL_CONTROLS, self._control),
-            **dict.fromkeys(CAMERAS, self._camera),
+            **dict.fromkeys(CAMERA_PARTS, self._camera),
         }
         goes_on = is_file(workspace.weights / f"{PARTS[next_round.part].network}.safetensors")
         objective = makers[next_round.part](next_round.part, recipe_of_round(self.recipe, next_round, goes_on=goes_on), workspace)
@@ -126,16 +126,16 @@ class PartObjectives:
 
     def _phase(self, part: str, made: Any, workspace: Workspace) -> Trainable:
         trained = self._phase_spans
-        rows = self.recipe.parts[part].rows
+        rows = self.recipe.parts[part].micro_batch
         full_fraction = self._size.full_fraction
-        stores = self._encoded(workspace, HALF, [*trained, *self._validation_spans])
+        stores = self._encoded(workspace, HALF_VIEW, [*trained, *self._validation_spans])
         full = self._subset(part=part, limit=self._size.full_spans)
-        self._encoded(workspace, FULL, full)
+        self._encoded(workspace, FULL_VIEW, full)
         own = spans_of_phase(part, trained, folders=self.footage.folders, measures=stores.latents.measures)
         pools = [
-            (SpanPool(HALF, own, rows=rows), (1 - full_fraction) * self.recipe.phase_share),
-            (SpanPool(HALF, trained, rows=rows), (1 - full_fraction) * (1 - self.recipe.phase_share)),
-            (SpanPool(FULL, full, rows=max(rows // FULL_RESOLUTION_TOKEN_FACTOR, 1)), full_fraction),
+            (SpanPool(HALF_VIEW, own, rows=rows), (1 - full_fraction) * self.recipe.phase_share),
+            (SpanPool(HALF_VIEW, trained, rows=rows), (1 - full_fraction) * (1 - self.recipe.phase_share)),
+            (SpanPool(FULL_VIEW, full, rows=max(rows // FULL_RESOLUTION_TOKEN_FACTOR, 1)), full_fraction),
         ]
         source = SpanSource(stores, pools, self._validation_spans, CAPTION_DROPOUT, made.accumulation)
         return FlowObjective(made, workspace, source, self._prompts(workspace, [*trained, *full], learns=part != "refinement"))
@@ -148,32 +148,34 @@ class PartObjectives:
 
     def _refiner(self, part: str, made: Any, workspace: Workspace) -> Trainable:
         spans = self._subset(part=part, limit=self._size.full_spans)
-        self._encoded(workspace, HALF, [*spans, *self._validation_spans])
-        source = self._source(part, workspace, FULL, spans, self._validation_spans)
+        self._encoded(workspace, HALF_VIEW, [*spans, *self._validation_spans])
+        source = self._source(part, workspace, FULL_VIEW, spans, self._validation_spans)
         return FlowObjective(made, workspace, source, self._prompts(workspace, spans))
 
     def _distilled(self, part: str, made: Any, workspace: Workspace) -> Trainable:
         return DistillationObjective(
             made,
             workspace,
-            self._source(part, workspace, HALF, self._phase_spans, self._validation_spans[: self.recipe.parts[part].steps], dropout=0.0),
+            self._source(
+                part, workspace, HALF_VIEW, self._phase_spans, self._validation_spans[: self.recipe.parts[part].steps], dropout=0.0
+            ),
             self._prompts(workspace, self._phase_spans),
             sigmas=self._size.model.distilled_sigmas,
             guidance_scale=self._size.model.guidance_scale,
-            cache=workspace.output.parent / TRAJECTORIES / f"{self.recipe.parts[part].rows}",
+            cache=workspace.output.parent / TRAJECTORIES_FOLDER / f"{self.recipe.parts[part].micro_batch}",
         )
 
     def _control(self, part: str, made: Any, workspace: Workspace) -> Trainable:
         spans = self._subset(part=part, limit=self._size.spans_of(part), moving=True)
         unseen = pick_varied_spans(_moving(self._validation_spans), max(len(spans) // 8, 1))
         self._encoded(workspace, part, [*spans, *unseen])
-        source = self._source(part, workspace, HALF, spans, unseen, dropout=CONTROL_DROPOUT)
+        source = self._source(part, workspace, HALF_VIEW, spans, unseen, dropout=CONTROL_DROPOUT)
         return FlowObjective(made, workspace, source, self._prompts(workspace, spans))
 
     def _camera(self, part: str, made: Any, workspace: Workspace) -> Trainable:
         spans = self._subset(part=part, limit=self._size.spans_of(part), moving=True)
         unseen = pick_varied_spans(_moving(self._validation_spans), max(len(spans) // 8, 1))
-        motion_of = self._encoded(workspace, CAMERA_MOTION, [*spans, *unseen]).latents.camera_motion
+        motion_of = self._encoded(workspace, CAMERA_MOTION_VIEW, [*spans, *unseen]).latents.camera_motion
         still = still_spans(spans, motion_of)
         return FlowObjective(
             made, workspace, self._source(part, workspace, part, still, still_spans(unseen, motion_of)), self._prompts(workspace, still)
@@ -195,7 +197,7 @@ class PartObjectives:
 
     def _audio(self, part: str, made: Any, workspace: Workspace) -> Trainable:
         trained, unseen = self._spans_with_audio(part)
-        source = self._source(part, workspace, HALF, trained, unseen)
+        source = self._source(part, workspace, HALF_VIEW, trained, unseen)
         return AudioStreamObjective(made, workspace, source, self._prompts(workspace, [*trained, *unseen]))
 
     def _subset(self, *, part: str, limit: int, moving: bool = False) -> list[Span]:
@@ -207,7 +209,7 @@ class PartObjectives:
 
     def _crops(self, part: str, crop: Crop, *, seed: int, half_fraction: float = 0.0) -> CropSource:
         trained = self.footage.trained
-        rows = self.recipe.parts[part].rows
+        rows = self.recipe.parts[part].micro_batch
         first = random.Random(seed).randrange(len(trained))
         return CropSource(self.reader, trained, self.footage.held_out, crop, rows, half_fraction, first_span=first)
 
@@ -215,11 +217,14 @@ class PartObjectives:
         self, part: str, workspace: Workspace, view: str, spans: Sequence[Span], unseen: Sequence[Span], *, dropout: float = CAPTION_DROPOUT
     ) -> SpanSource:
         stores = self._encoded(workspace, view, [*spans, *unseen])
-        return SpanSource(stores, [(SpanPool(view, spans, rows=self.recipe.parts[part].rows), 1.0)], unseen, dropout)
+        return SpanSource(stores, [(SpanPool(view, spans, rows=self.recipe.parts[part].micro_batch), 1.0)], unseen, dropout)
 
     def _pieces(self, part: str) -> AudioSource:
         return AudioSource(
-            self._audio_store, *self._spans_with_audio(part), AUDIO_LATENTS / self._size.audio_vae.latent_rate, self.recipe.parts[part].rows
+            self._audio_store,
+            *self._spans_with_audio(part),
+            AUDIO_LATENTS / self._size.audio_vae.latent_rate,
+            self.recipe.parts[part].micro_batch,
         )
 
     def _spans_with_audio(self, part: str) -> tuple[list[Span], list[Span]]:
@@ -228,7 +233,7 @@ class PartObjectives:
         trained = pick_varied_spans(trained, self.recipe.parts[part].steps * self.recipe.parts[part].batch)
         unseen = pick_varied_spans(unseen, HELD_OUT_SPANS)
         if missing := self._audio_store.missing(_own_clips([*trained, *unseen])):
-            with self._watcher.counted("reading audio", len(missing)) as watch:
+            with self._watcher.progress_bar("reading audio", len(missing)) as watch:
                 self._audio_store.add(missing, watch=watch, warn=self._watcher.warn, threads=torch.get_num_threads())
         wait_for_all()
         trained, unseen = ([span for span in spans if not self._audio_store.is_damaged(span)] for spans in (trained, unseen))
@@ -247,7 +252,7 @@ class PartObjectives:
         )
         missing = store.missing(view, _own_clips(spans))
         if maximum := max(all_gather_items([len(missing)])):
-            with self._watcher.counted(f"encoding clips ({view})", len(missing)) as watch:
+            with self._watcher.progress_bar(f"encoding clips ({view})", len(missing)) as watch:
                 for first in range(0, maximum, SPANS_PER_BARRIER):
                     store.add(view, missing[first : first + SPANS_PER_BARRIER], watch=lambda done, first=first: watch(first + done))
                     wait_for_all()
@@ -257,7 +262,7 @@ class PartObjectives:
         store = HiddenStateCache(self._cache / "captions")
         captions = (caption for span in (*spans, *self._validation_spans) for caption in span.captions)
         if missing := store.missing(own_shard(list(dict.fromkeys(["", *captions])))):
-            with self._watcher.counted("encoding captions", len(missing)) as watch:
+            with self._watcher.progress_bar("encoding captions", len(missing)) as watch:
                 store.add(missing, weights=workspace.weights, device=self._device, watch=watch)
         wait_for_all()
         return CachedPromptEncoder(store, workspace.weights, learns=learns, device=self._device)

@@ -10,15 +10,15 @@ from typing import Any, cast
 
 from aiprod.training.objectives.audio import AudioVAERecipe, VocoderRecipe
 from aiprod.training.objectives.audio_stream import AudioStreamRecipe
-from aiprod.training.objectives.backbones import GRID, Factors, NoiseLevels
+from aiprod.training.objectives.backbones import GRID, LoraSettings, NoiseLevels
 from aiprod.training.objectives.base import BaseRecipe, RecipeSchedule
 from aiprod.training.objectives.distillation import DistillationRecipe
-from aiprod.training.objectives.flow import Camera, Control, FlowRecipe, Given
+from aiprod.training.objectives.flow import Camera, ConditioningProbabilities, Control, FlowRecipe
 from aiprod.training.objectives.preview import PreviewRecipe
 from aiprod.training.objectives.tiny_decoder import TinyDecoderRecipe
 from aiprod.training.objectives.upsampler import UpsamplerRecipe
 from aiprod.training.objectives.vae import VAERecipe
-from aiprod.training.pretrain.parts import CAMERAS, OPTIONAL_CONTROLS, PHASES, REQUIRED
+from aiprod.training.pretrain.parts import CAMERA_PARTS, OPTIONAL_CONTROLS, PHASES, REQUIRED
 from aiprod.training.pretrain.progress import Round
 from aiprod.training.pretrain.recipe import ModelRecipe
 from aiprod_components.models.configs import PreviewConfig
@@ -26,7 +26,7 @@ from aiprod_components.models.tiny_decoder_file import TinyDecoderConfig
 
 # The probabilities that training gives the denoiser clean frames as conditioning. The frames are the first latent frame
 # (`first`), the first two to four latent frames (`beginning`), or one to three keyframes (`stills`).
-CONDITIONING_PROBABILITIES = Given(first=0.15, beginning=0.15, stills=0.2)
+CONDITIONING_PROBABILITIES = ConditioningProbabilities(first=0.15, beginning=0.15, stills=0.2)
 # Regex for the layers of a LoRA that covers the whole transformer. `leave` is the name of the transformer's output layer.
 ALL_LAYERS = "attention|feed_forward|convolution|leave"
 # The VAE has a "linear code": a PCA of pixel blocks, to which the VAE's layers add a correction. The PCA is fitted
@@ -46,7 +46,7 @@ def vae_recipe(recipe: ModelRecipe, part: str) -> VAERecipe:
     """Return the recipe of the video VAE."""
     return VAERecipe(
         component="vae",
-        model=recipe.sized.vae,  # `sized` has the networks' configs and the defaults for the chosen model size
+        model=recipe.preset.vae,
         start_from=None,
         l1_weight=0.05,
         kl_weight=KL_WEIGHT,
@@ -62,7 +62,7 @@ def phase_recipe(recipe: ModelRecipe, part: str) -> FlowRecipe:
     The first phase is "simple". Each later phase starts from the denoiser's weights of the previous phase. The last
     phase, "refinement", trains a LoRA, which is then merged into the denoiser.
     """
-    size = recipe.sized
+    size = recipe.preset
     is_last = part == "refinement"
     return FlowRecipe(
         component="denoiser",
@@ -71,24 +71,24 @@ def phase_recipe(recipe: ModelRecipe, part: str) -> FlowRecipe:
         sigmas=size.sigmas,
         given=CONDITIONING_PROBABILITIES,
         stress=PHASES[part],
-        merged=Factors(rank=size.rank, modules=ALL_LAYERS) if is_last else None,
+        merged=LoraSettings(rank=size.rank, modules=ALL_LAYERS) if is_last else None,
         stored_as="float16" if is_last else "float32",
         **_common_fields(recipe, part),
     )
 
 
 def upsampler_recipe(recipe: ModelRecipe, part: str) -> UpsamplerRecipe:
-    return UpsamplerRecipe(component=part, model=recipe.sized.upsampler, blur=0.03, **_common_fields(recipe, part))
+    return UpsamplerRecipe(component=part, model=recipe.preset.upsampler, blur=0.03, **_common_fields(recipe, part))
 
 
 def refiner_recipe(recipe: ModelRecipe, part: str) -> FlowRecipe:
     return FlowRecipe(
         component="refiner",
-        model=recipe.sized.backbone,
+        model=recipe.preset.backbone,
         start_from="denoiser",
         sigmas=NoiseLevels(mean=1.0, std=1.2, highest=0.2),
         given=CONDITIONING_PROBABILITIES,
-        drafts=recipe.sized.drafts,
+        drafts=recipe.preset.drafts,
         **_common_fields(recipe, part),
     )
 
@@ -97,10 +97,10 @@ def distillation_recipe(recipe: ModelRecipe, part: str) -> DistillationRecipe:
     return DistillationRecipe(
         component="distilled",
         teacher="denoiser",
-        rank=recipe.sized.rank,
+        rank=recipe.preset.rank,
         modules=ALL_LAYERS,
-        count=min(recipe.sized.trajectories, _clips_seen(recipe, part)),
-        batch=recipe.parts[part].rows,
+        count=min(recipe.preset.trajectories, _clips_seen(recipe, part)),
+        batch=recipe.parts[part].micro_batch,
         pace=TEACHER_STEPS_PER_STEP,
         pinned_share=0.2,
         **_common_fields(recipe, part),
@@ -110,11 +110,11 @@ def distillation_recipe(recipe: ModelRecipe, part: str) -> DistillationRecipe:
 def control_recipe(recipe: ModelRecipe, part: str) -> FlowRecipe:
     return FlowRecipe(
         component=cast(Any, part),
-        model=recipe.sized.backbone,
+        model=recipe.preset.backbone,
         start_from="denoiser",
-        sigmas=recipe.sized.sigmas,
+        sigmas=recipe.preset.sigmas,
         given=CONDITIONING_PROBABILITIES,
-        control=Control(name=part, rank=recipe.sized.rank, modules="attention_blocks", noisy=0.1),
+        control=Control(name=part, rank=recipe.preset.rank, modules="attention_blocks", noisy=0.1),
         **_common_fields(recipe, part),
     )
 
@@ -122,23 +122,23 @@ def control_recipe(recipe: ModelRecipe, part: str) -> FlowRecipe:
 def camera_recipe(recipe: ModelRecipe, part: str) -> FlowRecipe:
     return FlowRecipe(
         component="camera",
-        model=recipe.sized.backbone,
+        model=recipe.preset.backbone,
         start_from="denoiser",
-        sigmas=recipe.sized.sigmas,
+        sigmas=recipe.preset.sigmas,
         given=CONDITIONING_PROBABILITIES,
-        camera=Camera(move=CAMERAS[part], rank=recipe.sized.rank, modules=ALL_LAYERS),
+        camera=Camera(move=CAMERA_PARTS[part], rank=recipe.preset.rank, modules=ALL_LAYERS),
         **_common_fields(recipe, part),
     )
 
 
 def preview_recipe(recipe: ModelRecipe, part: str) -> PreviewRecipe:
-    model = PreviewConfig(recipe.sized.vae.latent_channels, patch=8)
+    model = PreviewConfig(recipe.preset.vae.latent_channels, patch=8)
     return PreviewRecipe(component="preview", model=model, ridge=1e-3, threads=recipe.threads, device=recipe.device)
 
 
 def tiny_decoder_config(recipe: ModelRecipe) -> TinyDecoderConfig:
     """Choose the form `super`. The others squash latents, and the first channels of a linear code are far larger than 1."""
-    channels = recipe.sized.vae.latent_channels
+    channels = recipe.preset.vae.latent_channels
     return TinyDecoderConfig("super", replace(GRID, channels=channels), (channels, channels // 2, channels // 4, channels // 4))
 
 
@@ -149,18 +149,18 @@ def tiny_decoder_recipe(recipe: ModelRecipe, part: str) -> TinyDecoderRecipe:
 
 
 def audio_vae_recipe(recipe: ModelRecipe, part: str) -> AudioVAERecipe:
-    return AudioVAERecipe(component="audio_vae", model=recipe.sized.audio_vae, kl_weight=1e-4, **_common_fields(recipe, part))
+    return AudioVAERecipe(component="audio_vae", model=recipe.preset.audio_vae, kl_weight=1e-4, **_common_fields(recipe, part))
 
 
 def vocoder_recipe(recipe: ModelRecipe, part: str) -> VocoderRecipe:
-    return VocoderRecipe(component="vocoder", model=recipe.sized.vocoder, blur=0.05, **_common_fields(recipe, part))
+    return VocoderRecipe(component="vocoder", model=recipe.preset.vocoder, blur=0.05, **_common_fields(recipe, part))
 
 
 def audio_recipe(recipe: ModelRecipe, part: str) -> AudioStreamRecipe:
     listening = part == "listening"
     return AudioStreamRecipe(
         component="sound_stream",
-        model=recipe.sized.sound_stream,
+        model=recipe.preset.sound_stream,
         start_from="sound_stream" if listening else None,
         listening=listening,
         sigmas=NoiseLevels(mean=0.3, std=1.3),
@@ -185,7 +185,7 @@ RECIPES: Mapping[str, Callable[[ModelRecipe, str], Any]] = {
     "listening": audio_recipe,
     "tiny_decoder": tiny_decoder_recipe,
     **dict.fromkeys(OPTIONAL_CONTROLS, control_recipe),
-    **dict.fromkeys(CAMERAS, camera_recipe),
+    **dict.fromkeys(CAMERA_PARTS, camera_recipe),
 }
 
 
@@ -218,8 +218,8 @@ def _common_fields(recipe: ModelRecipe, part: str) -> dict[str, Any]:
     return {
         "schedule": schedule,
         "seed": recipe.seed * 2 * len(REQUIRED) + 2 * list(RECIPES).index(part),  # a teacher takes the next one
-        "optimizer": recipe.sized.optimizer,
-        "accumulation": settings.batch // settings.rows,
+        "optimizer": recipe.preset.optimizer,
+        "accumulation": settings.batch // settings.micro_batch,
         **recipe.model_dump(include={"threads", "device", "precision", "checkpointing", "offloaded"}),
     }
 
@@ -229,4 +229,4 @@ def _clips_seen(recipe: ModelRecipe, part: str) -> int:
 
 
 def _fitted_batches(recipe: ModelRecipe, part: str) -> int:
-    return max(min(MAX_FITTED_CROPS, _clips_seen(recipe, part)) // recipe.parts[part].rows, 1)
+    return max(min(MAX_FITTED_CROPS, _clips_seen(recipe, part)) // recipe.parts[part].micro_batch, 1)

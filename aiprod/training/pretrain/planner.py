@@ -20,7 +20,7 @@ from aiprod.training.engine.checkpoints import list_checkpoints
 from aiprod.training.engine.devices import check_device
 from aiprod.training.engine.starts import (
     RECIPE_FILE,
-    Row,
+    RecordedClip,
     check_own_folder,
     check_same_dataset,
     describe_unseen,
@@ -39,7 +39,7 @@ from aiprod.training.pretrain.model_folder import ModelFolder
 from aiprod.training.pretrain.parts import GROUPS, PARTS, PHASES, dependent_parts
 from aiprod.training.pretrain.progress import PATH_FILE, Progress, Round
 from aiprod.training.pretrain.recipe import ESTIMATORS, MIN_SIDE, ModelRecipe, PartSettings, apply_user_settings, default_fields
-from aiprod.training.pretrain.text import NAME as TEXT_ENCODER
+from aiprod.training.pretrain.text import TEXT_ENCODER_NAME
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.config_files import read_yaml
 from aiprod_components.files.presence import is_file
@@ -162,7 +162,7 @@ def plan_model(
         _check_seen(run, begun)
         if recipe.held_out != begun.held_out:
             _check_never_trained(footage, rows)
-        networks = {PARTS[part].network for part in left} | ({TEXT_ENCODER} if set(left) & set(PHASES) else set[str]())
+        networks = {PARTS[part].network for part in left} | ({TEXT_ENCODER_NAME} if set(left) & set(PHASES) else set[str]())
         ModelFolder(run.output, progress).check_replaceable(
             f"{name}.{kind}" for name in sorted(networks) for kind in ("safetensors", "json")
         )
@@ -179,7 +179,7 @@ def _check_repeated(run: ModelRun, begun: ModelRecipe, user_settings: Mapping[st
         message = f"{folder} was begun with --weights {begun.weights}; add that, or {NEW_RUN_HINT}"
         raise InvalidRequestError(message, field="weights")
     sets_steps = "steps" in user_settings or any(isinstance(wish, Mapping) and "steps" in wish for wish in user_settings.values())
-    is_trial = all(recipe.parts[part].steps < recipe.sized.steps[part] for part in recipe.trained_parts)
+    is_trial = all(recipe.parts[part].steps < recipe.preset.steps[part] for part in recipe.trained_parts)
     if is_trial and recipe.time is None and not sets_steps and not run.rounds:
         raise InvalidRequestError(f"{run.output} is a trial, which has ended after fewer steps than usual; {NEW_RUN_HINT}", field="output")
 
@@ -206,7 +206,7 @@ def _check_seen(run: ModelRun, begun: ModelRecipe) -> None:
         )
 
 
-def _check_never_trained(footage: Footage, noted: Sequence[Row]) -> None:
+def _check_never_trained(footage: Footage, noted: Sequence[RecordedClip]) -> None:
     trained = (row for row in noted if row["reason"] is None and not row["is_held_out"])
     if name := next((row["video"] for row in trained if row["digest"] in footage.held_out_digests), None):
         message = f"held_out has {name}, which the run has trained on, so its figures would be too good; take it out of that folder"
@@ -257,7 +257,7 @@ def with_workers(recipe: ModelRecipe, workers: int) -> ModelRecipe:
     parts: dict[str, PartSettings] = {}
     for part, settings in recipe.parts.items():
         maximum = max(settings.batch // workers, 1)
-        parts[part] = settings.model_copy(update={"at_once": maximum}) if settings.rows > maximum else settings
+        parts[part] = settings.model_copy(update={"at_once": maximum}) if settings.micro_batch > maximum else settings
     return recipe.model_copy(update={"parts": parts})
 
 
@@ -303,7 +303,13 @@ def _check_clips_are_there(recipe: ModelRecipe, folder: Path) -> None:
 
 
 def _with_footage(
-    recipe: ModelRecipe, user_settings: Mapping[str, Any], *, named: Sequence[str], noted: Sequence[Row], watcher: Watcher, fit: FitRecipe
+    recipe: ModelRecipe,
+    user_settings: Mapping[str, Any],
+    *,
+    named: Sequence[str],
+    noted: Sequence[RecordedClip],
+    watcher: Watcher,
+    fit: FitRecipe,
 ) -> tuple[ModelRecipe, Footage]:
     """Check the clips, and suit the recipe to them and to the GPU."""
     is_requested = user_settings.get("sound") is True or any(PARTS[part].is_audio for part in named)
@@ -355,7 +361,7 @@ def _outdated(recipe: ModelRecipe, begun: ModelRecipe, progress: Progress, *, na
 
 
 def _check_first_sigma(recipe: ModelRecipe, begun: ModelRecipe) -> None:
-    then, now = (each.sized.model.refinement_sigmas[0] for each in (begun, recipe))
+    then, now = (each.preset.model.refinement_sigmas[0] for each in (begun, recipe))
     if now != then:
         way_out = "keep that first level, or add --part refiner --anew"
         raise InvalidRequestError(f"the refiner learns refinement_sigmas from {then}, and not {now}; {way_out}", field="refinement_sigmas")
@@ -393,7 +399,7 @@ def _rows_of(footage: Footage) -> list[dict[str, Any]]:
 
 def _check_needs(left: Sequence[str], outdated: Sequence[str], progress: Progress) -> None:
     for part in left:
-        for need in PARTS[part].needs:
+        for need in PARTS[part].prerequisites:
             if need not in left and (need in outdated or not progress.has_ended(need)):
                 raise InvalidRequestError(
                     f"{part} is trained on {need}, which has not ended; add --part {need}, or leave --part out", field="part"
@@ -405,6 +411,6 @@ def _check_begun(left: Sequence[str], outdated: Sequence[str], progress: Progres
     halfway = [part for part in PARTS if part not in (*left, *outdated) and list_checkpoints(progress.folders_of(part)[-1])]
     for part in (part for part in left if progress.has_ended(part) and part not in outdated):
         for other in halfway:
-            if part in PARTS[other].runs_with or PARTS[other].network == PARTS[part].network:
+            if part in PARTS[other].adapts_to or PARTS[other].network == PARTS[part].network:
                 message = f"{other} has stopped halfway, and must end before {part} goes on; add --part {other}, or leave --part out"
                 raise InvalidRequestError(message, field="part")

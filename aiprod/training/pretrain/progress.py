@@ -24,22 +24,32 @@ from aiprod_components.files.presence import exists, is_file
 from aiprod_components.files.user_files import sync, write_file
 from aiprod_components.files.written_values import Strict
 
-RESULT = "result.json"
-WEIGHTS = "weights"
-SAMPLES = "samples"
-MODEL = "model"
-SET_ASIDE = "set-aside"  # folder for parts that were started over
-CACHE = "cache"  # folder for training data that is computed once and reused
+RESULT_FILE = "result.json"
+WEIGHTS_FOLDER = "weights"
+SAMPLES_FOLDER = "samples"
+MODEL_FOLDER = "model"
+SET_ASIDE_FOLDER = "set-aside"  # folder for parts that were started over
+CACHE_FOLDER = "cache"  # folder for training data that is computed once and reused
 CACHE_SUBFOLDERS = ("latents", "captions", "sounds")
-TRAJECTORIES = "trajectories"  # folder for the teacher model's sampling trajectories during distillation, beside WEIGHTS
-NEW_MODEL_CARD = "card"  # folder for a new model card, if the user has edited the card in the output folder
+TRAJECTORIES_FOLDER = "trajectories"  # folder for the teacher model's sampling trajectories during distillation, beside the weights
+NEW_MODEL_CARD_FOLDER = "card"  # folder for a new model card, if the user has edited the card in the output folder
 INSTALLED_FILE = "installed.json"  # digests of the files that the run has written into the user's output folder
 PATH_FILE = ".place"  # holds the run's own path at its last start, so that a copy of the folder can be recognized
 ANEW_FILE = "anew.txt"  # lists the parts that the user last started over, with the option `--anew`
 # The folder of the weights that the run starts from. Despite its name, it holds either the text encoder or a whole model.
-INITIAL_WEIGHTS = "text"
+INITIAL_WEIGHTS_FOLDER = "text"
 # Everything that pretraining adds to a run's folder.
-RUN_ENTRIES = (*PARTS, INITIAL_WEIGHTS, MODEL, CACHE, SET_ASIDE, ANEW_FILE, NEW_MODEL_CARD, INSTALLED_FILE, PATH_FILE)
+RUN_ENTRIES = (
+    *PARTS,
+    INITIAL_WEIGHTS_FOLDER,
+    MODEL_FOLDER,
+    CACHE_FOLDER,
+    SET_ASIDE_FOLDER,
+    ANEW_FILE,
+    NEW_MODEL_CARD_FOLDER,
+    INSTALLED_FILE,
+    PATH_FILE,
+)
 # If a part is trained further, the parts that work with it must adapt. Each is trained again for this fraction of its steps.
 ADAPTING_FRACTION = 0.1
 
@@ -75,18 +85,18 @@ class Progress:
     @property
     def model(self) -> Path:
         """The folder with links to the latest weights of all parts."""
-        return self.folder / MODEL
+        return self.folder / MODEL_FOLDER
 
     def weights_of(self, part: str) -> Path:
         """Return the weights of a part's first round."""
-        return self.folder / part / WEIGHTS
+        return self.folder / part / WEIGHTS_FOLDER
 
     def has_begun(self, part: str) -> bool:
         return self.has_ended(part) or bool(list_checkpoints(self.folder / part))
 
     def has_ended(self, part: str) -> bool:
         """Return whether a part has ended at least once."""
-        return is_file(self.folder / part / RESULT)
+        return is_file(self.folder / part / RESULT_FILE)
 
     def result_of(self, part: str) -> Result:
         """Return the result of a part's last round that has ended."""
@@ -110,7 +120,7 @@ class Progress:
             if part not in results:
                 left[part] = Round(part, 1, steps, self._folder_of(part, 1))
                 continue
-            others = [other for other in PARTS[part].runs_with if other in recipe.trained_parts]
+            others = [other for other in PARTS[part].adapts_to if other in recipe.trained_parts]
             is_stale = any(other in left or results[other].serial > results[part].serial for other in others)
             if (more := max(steps - results[part].steps, ceil(ADAPTING_FRACTION * steps) if is_stale else 0)) > 0:
                 number = len(self._ended(part)) + 1
@@ -119,16 +129,16 @@ class Progress:
 
     def latest_weights(self) -> list[Path]:
         """Return the folders of weights of all rounds that have ended, the latest last."""
-        folders = [folder for part in (INITIAL_WEIGHTS, *PARTS) for folder in self._ended(part)]
-        return [folder / WEIGHTS for folder in sorted(folders, key=lambda folder: _read_result(folder).serial)]
+        folders = [folder for part in (INITIAL_WEIGHTS_FOLDER, *PARTS) for folder in self._ended(part)]
+        return [folder / WEIGHTS_FOLDER for folder in sorted(folders, key=lambda folder: _read_result(folder).serial)]
 
     def end(self, folder: Path, result: Result) -> None:
         """Note that the round in a folder has ended, and free the disk of all that only resuming it needs."""
-        sync(*(folder / WEIGHTS).rglob("*"), folder / WEIGHTS)
+        sync(*(folder / WEIGHTS_FOLDER).rglob("*"), folder / WEIGHTS_FOLDER)
         serial = max((_read_result(weights.parent).serial + 1 for weights in self.latest_weights()), default=0)
-        write_file(folder / RESULT, result.model_copy(update={"serial": serial}).model_dump_json(indent=2, exclude_none=True))
+        write_file(folder / RESULT_FILE, result.model_copy(update={"serial": serial}).model_dump_json(indent=2, exclude_none=True))
         remove_checkpoints(folder)
-        shutil.rmtree(folder / TRAJECTORIES, ignore_errors=True)
+        shutil.rmtree(folder / TRAJECTORIES_FOLDER, ignore_errors=True)
 
     def is_beginning_anew(self, named: Sequence[str]) -> bool:
         """Return whether these parts were the last to begin anew, and have not all ended since: the command is repeated after a crash."""
@@ -137,7 +147,7 @@ class Progress:
 
     def set_aside(self, parts: Sequence[str], *, named: Sequence[str]) -> Path:
         """Move these parts out of the way, so that the `named` ones begin anew. Return where they are."""
-        place = next(place for number in count(1) if not exists(place := self.folder / SET_ASIDE / str(number)))
+        place = next(place for number in count(1) if not exists(place := self.folder / SET_ASIDE_FOLDER / str(number)))
         place.mkdir(parents=True)
         shutil.copyfile(self.folder / RECIPE_FILE, place / RECIPE_FILE)
         for part in reversed(parts):  # after a crash in between, no part is left without what it was built on
@@ -151,8 +161,8 @@ class Progress:
 
     def _ended(self, part: str) -> list[Path]:
         folders = (self._folder_of(part, number) for number in count(1))
-        return list(takewhile(lambda folder: is_file(folder / RESULT), folders))
+        return list(takewhile(lambda folder: is_file(folder / RESULT_FILE), folders))
 
 
 def _read_result(folder: Path) -> Result:
-    return Result.model_validate_json((folder / RESULT).read_bytes())
+    return Result.model_validate_json((folder / RESULT_FILE).read_bytes())

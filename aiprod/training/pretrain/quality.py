@@ -20,7 +20,7 @@ from aiprod.training.pretrain.encoded import decode
 from aiprod.training.pretrain.footage import Span, pick_varied_spans
 from aiprod.training.pretrain.pixels import HELD_OUT_SPANS, FrameReader, Frames, half_resolution, resized
 from aiprod.training.pretrain.planner import ModelRun
-from aiprod.training.pretrain.progress import SAMPLES
+from aiprod.training.pretrain.progress import SAMPLES_FOLDER
 from aiprod_components.architectures import make_family
 from aiprod_components.calls import EncodeFrames, EncodePrompt, Guidance, Refine, Sampling, Upsample
 from aiprod_components.evaluation import compare_videos
@@ -140,14 +140,14 @@ class Examiner:
 def measure_quality(run: ModelRun, reader: FrameReader, watcher: Watcher) -> Quality:
     """Measure the model, and write videos of held-out captions into the run's folder."""
     recipe = run.recipe
-    folder = run.folder / SAMPLES
+    folder = run.folder / SAMPLES_FOLDER
     examiner = Examiner(run.output, device=torch.device(recipe.device), is_small=recipe.offloaded)
     spans = pick_varied_spans(run.footage.held_out, MAX_FVD_LPIPS_SPANS if recipe.i3d or recipe.alexnet else HELD_OUT_SPANS)
     for file in (file for kind in ("true", "decoded", "made") for file in (folder / kind).glob("*")):
         if file.stem.isdigit():
             file.unlink()
     found = list[list[Similarity]]()
-    with watcher.counted("measuring", len(spans)) as watch:
+    with watcher.progress_bar("measuring", len(spans)) as watch:
         for number, span in enumerate(spans):
             true = reader.frames(span)
             rate = span.video.frame_rate

@@ -13,7 +13,7 @@ from pydantic import Field, PositiveFloat, PositiveInt, model_validator
 from aiprod.training.engine.devices import machine_defaults
 from aiprod.training.engine.trackers import TrackerName
 from aiprod.training.pretrain.design import RECOMMENDED, Design
-from aiprod.training.pretrain.parts import CAMERAS, PARTS, REQUIRED
+from aiprod.training.pretrain.parts import CAMERA_PARTS, PARTS, REQUIRED
 from aiprod.training.pretrain.sizes import SIZES, Size, SizeName
 from aiprod.training.pretrain.times import parse_duration
 from aiprod_components.errors import InvalidRequestError
@@ -46,7 +46,7 @@ class PartSettings(Strict):
     at_once: PositiveInt | None = None
 
     @property
-    def rows(self) -> int:
+    def micro_batch(self) -> int:
         """The micro-batch size: the largest divisor of `batch` that is at most `at_once`."""
         return max(rows for rows in range(1, min(self.at_once or self.batch, self.batch) + 1) if self.batch % rows == 0)
 
@@ -116,9 +116,9 @@ class ModelRecipe(Strict):
         return self
 
     @property
-    def sized(self) -> Size:
-        """The size, with this run's video, networks and stage 2."""
-        return _sized(self.new_model, self.size, self.patch, self.design, self.refinement_sigmas)
+    def preset(self) -> Size:
+        """The networks' configs and training defaults of the size `new_model`, adapted to this run's settings."""
+        return _adapted_preset(self.new_model, self.size, self.patch, self.design, self.refinement_sigmas)
 
     @property
     def estimators(self) -> dict[str, str]:
@@ -134,7 +134,7 @@ class ModelRecipe(Strict):
         return [name for name, part in PARTS.items() if name in self.parts and (self.sound or not part.is_audio)]
 
 
-def _sized(name: SizeName, video: VideoSize, patch: int, design: Design, sigmas: tuple[float, ...] | None) -> Size:
+def _adapted_preset(name: SizeName, video: VideoSize, patch: int, design: Design, sigmas: tuple[float, ...] | None) -> Size:
     size = SIZES[name]
     if sigmas is not None:
         lowest, highest = (min(factor * sigmas[0], 1.0) for factor in FIRST_SIGMA_FACTORS)
@@ -196,7 +196,7 @@ def apply_user_settings(fields: Mapping[str, Any], user_settings: Mapping[str, A
 def expand_camera_settings(user_settings: Mapping[str, Any]) -> dict[str, Any]:
     """Turn a setting such as `cameras.steps` into one for each camera's part. Their own settings win."""
     others = {name: wish for name, wish in user_settings.items() if name != "cameras"}
-    return _merged(dict.fromkeys(CAMERAS, user_settings["cameras"]), others) if "cameras" in user_settings else others
+    return _merged(dict.fromkeys(CAMERA_PARTS, user_settings["cameras"]), others) if "cameras" in user_settings else others
 
 
 def _with_optional(content: dict[str, Any], named: Collection[str]) -> dict[str, Any]:

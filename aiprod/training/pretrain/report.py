@@ -7,11 +7,11 @@ from html import escape
 from pathlib import Path
 
 from aiprod.training.data.files import printable_name
-from aiprod.training.engine.loop import LOG, read_log
+from aiprod.training.engine.loop import LOG_FILE, read_log
 from aiprod.training.finetune.report import PAGE, curve_html, save_report, video_html
 from aiprod.training.pretrain.parts import PARTS
 from aiprod.training.pretrain.planner import ModelRun
-from aiprod.training.pretrain.progress import SAMPLES
+from aiprod.training.pretrain.progress import SAMPLES_FOLDER
 from aiprod.training.pretrain.quality import Quality
 from aiprod.training.pretrain.tables import Table, parts_table, quality_table, vae_table
 
@@ -34,7 +34,7 @@ def write_report(run: ModelRun, quality: Quality | None = None) -> None:
     samples = [_round_samples(folder, title, below=run.folder) for folder, title in rounds.items()]
     page = PAGE.format(
         title=escape(printable_name(run.output.name)),
-        summary=escape(f"{recipe.sized.model.title}, {recipe.video.describe()}, from {printable_name(recipe.data)}"),
+        summary=escape(f"{recipe.preset.model.title}, {recipe.video.describe()}, from {printable_name(recipe.data)}"),
         # `filter` drops the table of metrics while that table is empty, which it is until the VAE is trained.
         curves="\n".join([*map(_html, filter(None, tables)), *(_curves(folder, title) for folder, title in rounds.items())]),
         samples="\n".join(["" if quality is None else _final_samples(run), *samples]),
@@ -49,7 +49,7 @@ def _html(table: Table) -> str:
 
 
 def _curves(folder: Path, title: str) -> str:
-    records = read_log(folder / LOG)
+    records = read_log(folder / LOG_FILE)
     names = dict.fromkeys(name for record in records for name in record if name == "loss" or name.startswith("held_out"))
     points = {name: {record["step"]: record[name] for record in records if name in record} for name in names}
     return "".join(curve_html(f"{title}, {name.replace('_', ' ')}", list(points[name].items())) for name in names)
@@ -62,7 +62,9 @@ def _round_samples(folder: Path, title: str, *, below: Path) -> str:
     The links are relative to the folder `below`, which holds the report.
     """
     rows: dict[str, list[Path]] = {}
-    for file in sorted((folder / SAMPLES).glob("*/*.mp4"), key=lambda file: (file.stem, file.parent.name != "true", file.parent.name)):
+    for file in sorted(
+        (folder / SAMPLES_FOLDER).glob("*/*.mp4"), key=lambda file: (file.stem, file.parent.name != "true", file.parent.name)
+    ):
         rows.setdefault(file.stem, []).append(file)
     shown = [f"<h2>{escape(title)}</h2>"] if rows else []
     for files in rows.values():
@@ -79,7 +81,7 @@ def _name_of(samples: str) -> str:
 
 def _final_samples(run: ModelRun) -> str:
     rows = list[str]()
-    for caption in sorted((run.folder / SAMPLES / "made").glob("*.txt"))[:MAX_SHOWN]:
-        videos = "".join(video_html(Path(SAMPLES, kind, f"{caption.stem}.mp4"), title) for kind, title in VIDEOS.items())
+    for caption in sorted((run.folder / SAMPLES_FOLDER / "made").glob("*.txt"))[:MAX_SHOWN]:
+        videos = "".join(video_html(Path(SAMPLES_FOLDER, kind, f"{caption.stem}.mp4"), title) for kind, title in VIDEOS.items())
         rows.append(f"<h2>{escape(caption.read_text(encoding='utf-8'))}</h2>\n{videos}")
     return "\n".join(rows)

@@ -32,13 +32,13 @@ from aiprod.training.pretrain.part_objectives import PartObjectives
 from aiprod.training.pretrain.parts import PARTS, PHASES
 from aiprod.training.pretrain.planner import ModelRun, record_run
 from aiprod.training.pretrain.progress import (
-    CACHE,
+    CACHE_FOLDER,
     CACHE_SUBFOLDERS,
-    INITIAL_WEIGHTS,
-    NEW_MODEL_CARD,
-    RESULT,
-    SAMPLES,
-    WEIGHTS,
+    INITIAL_WEIGHTS_FOLDER,
+    NEW_MODEL_CARD_FOLDER,
+    RESULT_FILE,
+    SAMPLES_FOLDER,
+    WEIGHTS_FOLDER,
     Result,
     Round,
 )
@@ -46,7 +46,7 @@ from aiprod.training.pretrain.quality import Quality, make_samples, measure_qual
 from aiprod.training.pretrain.report import write_report
 from aiprod.training.pretrain.samples import PhaseSampler, measure_vae
 from aiprod.training.pretrain.text import write_initial_encoder
-from aiprod.training.runs import PartToTrain, ProgressBar, Training
+from aiprod.training.runs import PartToTrain, PlannedTraining, ProgressBar
 from aiprod_components.architectures import make_family
 from aiprod_components.calibration import calibrate
 from aiprod_components.devices.out_of_memory import is_out_of_memory
@@ -66,10 +66,12 @@ def train_model(run: ModelRun, *, watcher: Watcher) -> bool:
     return not run.progress.rounds_left(run.recipe)
 
 
-def training_of(run: ModelRun) -> Training:
-    """Wrap a planned run in the `Training` interface, which pretraining shares with fine-tuning."""
+def training_of(run: ModelRun) -> PlannedTraining:
+    """Wrap a planned run in the `PlannedTraining` interface, which pretraining shares with fine-tuning."""
     # `is_elastic` says that the run fits in GPU memory with any number of workers.
-    return Training(run.output.name, run.folder, run.recipe, partial(_record_start, run), partial(_parts_to_train, run), is_elastic=True)
+    return PlannedTraining(
+        run.output.name, run.folder, run.recipe, partial(_record_start, run), partial(_parts_to_train, run), is_elastic=True
+    )
 
 
 def _record_start(run: ModelRun, watcher: Watcher) -> None:
@@ -77,8 +79,8 @@ def _record_start(run: ModelRun, watcher: Watcher) -> None:
     progress = run.progress
     # If no part has begun, drop the initial weights and the cache. An earlier start may have made them with other settings.
     if not any(map(progress.has_begun, PARTS)):
-        (run.folder / INITIAL_WEIGHTS / RESULT).unlink(missing_ok=True)  # the file RESULT marks these weights as complete
-        for folder in (*(run.folder / CACHE / name for name in CACHE_SUBFOLDERS), progress.weights_of(INITIAL_WEIGHTS)):
+        (run.folder / INITIAL_WEIGHTS_FOLDER / RESULT_FILE).unlink(missing_ok=True)  # this file marks these weights as complete
+        for folder in (*(run.folder / CACHE_FOLDER / name for name in CACHE_SUBFOLDERS), progress.weights_of(INITIAL_WEIGHTS_FOLDER)):
             shutil.rmtree(folder, ignore_errors=True)
     weights_before = files_in(progress.latest_weights())
     # `run.outdated` lists the parts that must start over. `run.named` lists the parts that the user chose with --part.
@@ -102,7 +104,7 @@ def _parts_to_train(run: ModelRun, watcher: Watcher) -> Generator[PartToTrain]:
     if is_rank_zero():
         _gather_weights(run)
     wait_for_all()
-    objectives = PartObjectives(recipe, run.footage, cache=run.folder / CACHE, encoder=_first_vae(run), watcher=watcher)
+    objectives = PartObjectives(recipe, run.footage, cache=run.folder / CACHE_FOLDER, encoder=_first_vae(run), watcher=watcher)
     with closing(objectives.reader):
         # Rounds with a checkpoint are finished first. Resumed later, they would miss what the parts before them learn in this run.
         for only_begun in (True, False):
@@ -147,9 +149,9 @@ def _write_model_card(run: ModelRun, quality: Quality, watcher: Watcher) -> None
         samples = ModelFolder(run.output, run.progress).replace_samples(videos)
         write_editable(run.output / MODEL_CARD_FILE, make_model_card(run, quality, samples))
         return
-    folder = run.folder / NEW_MODEL_CARD
-    (folder / SAMPLES).mkdir(parents=True, exist_ok=True)
-    samples = [f"{SAMPLES}/{number}.mp4" for number in range(len(run.recipe.prompts))]
+    folder = run.folder / NEW_MODEL_CARD_FOLDER
+    (folder / SAMPLES_FOLDER).mkdir(parents=True, exist_ok=True)
+    samples = [f"{SAMPLES_FOLDER}/{number}.mp4" for number in range(len(run.recipe.prompts))]
     for name, video in zip(samples, videos, strict=True):
         write_file(folder / name, video)
     write_file(folder / MODEL_CARD_FILE, make_model_card(run, quality, samples))
@@ -162,25 +164,25 @@ def _is_finished(output: Path) -> bool:
 
 def _first_vae(run: ModelRun) -> Path:
     """Return the weights that decide the run's latents: a VAE that goes on keeps its encoder."""
-    return run.progress.weights_of("vae" if run.recipe.weights is None else INITIAL_WEIGHTS) / "vae.safetensors"
+    return run.progress.weights_of("vae" if run.recipe.weights is None else INITIAL_WEIGHTS_FOLDER) / "vae.safetensors"
 
 
 def _write_first_weights(run: ModelRun) -> None:
     """Fetch the text encoder or copy the given model before the first part, so that a run fails for it now or not at all."""
     recipe, progress = run.recipe, run.progress
-    if progress.has_ended(INITIAL_WEIGHTS):
+    if progress.has_ended(INITIAL_WEIGHTS_FOLDER):
         return
     if recipe.weights is None:
-        write_initial_encoder(recipe.text_encoder, progress.weights_of(INITIAL_WEIGHTS), seed=recipe.seed)
+        write_initial_encoder(recipe.text_encoder, progress.weights_of(INITIAL_WEIGHTS_FOLDER), seed=recipe.seed)
     else:
-        copy_model(Path(recipe.weights), progress.weights_of(INITIAL_WEIGHTS), with_audio=recipe.sound, parts=recipe.parts)
-    progress.end(run.folder / INITIAL_WEIGHTS, Result(steps=0, held_out={}))
+        copy_model(Path(recipe.weights), progress.weights_of(INITIAL_WEIGHTS_FOLDER), with_audio=recipe.sound, parts=recipe.parts)
+    progress.end(run.folder / INITIAL_WEIGHTS_FOLDER, Result(steps=0, held_out={}))
 
 
 def _gather_weights(run: ModelRun) -> None:
     """Let the next part find the latest weights, and the model's folder too while it is unfinished."""
     link_all(run.progress.latest_weights(), run.progress.model)
-    run.recipe.sized.model.write(run.progress.model)
+    run.recipe.preset.model.write(run.progress.model)
     if not _is_finished(run.output):
         if not exists(run.output / MODEL_FILE):  # first, since a later start knows the folder as its own by it
             run.output.mkdir(parents=True, exist_ok=True)
@@ -194,9 +196,9 @@ def _train_round(run: ModelRun, left: Round, objectives: PartObjectives, watcher
     folder = left.folder
     title = PARTS[part].title
     began = reported = time.monotonic()
-    objective = objectives.objective(left, Workspace(FAMILY, weights=run.progress.model, output=folder / WEIGHTS))
+    objective = objectives.objective(left, Workspace(FAMILY, weights=run.progress.model, output=folder / WEIGHTS_FOLDER))
     if part in PHASES and isinstance(objective, FlowObjective):
-        objective.on_checkpoint = PhaseSampler(recipe, objective, folder=folder / SAMPLES).sample_if_due
+        objective.on_checkpoint = PhaseSampler(recipe, objective, folder=folder / SAMPLES_FOLDER).sample_if_due
 
     def watch(step: int) -> None:
         nonlocal reported
@@ -220,7 +222,7 @@ def _train_round(run: ModelRun, left: Round, objectives: PartObjectives, watcher
     losses = ", ".join(f"{loss:.4g}" for loss in held_out.values()) or "none, since no held-out clip suits it"
     if part == "vae":
         device = torch.device(recipe.device)
-        found = measure_vae(folder / WEIGHTS, run.footage.held_out, objectives.reader, folder=folder / SAMPLES, device=device)
+        found = measure_vae(folder / WEIGHTS_FOLDER, run.footage.held_out, objectives.reader, folder=folder / SAMPLES_FOLDER, device=device)
         result = result.model_copy(update=found._asdict())
         losses += f"; {found.describe()}"
     run.progress.end(folder, result)

@@ -53,7 +53,7 @@ class PhaseSampler:
     """Generates videos for held-out captions during a phase of the denoiser, at stage 1's size and always from the same noise."""
 
     def __init__(self, recipe: ModelRecipe, objective: FlowObjective, *, folder: Path) -> None:
-        model = recipe.sized.model
+        model = recipe.preset.model
         self._objective = objective
         self._folder = folder
         # `Teacher` is written for distillation, but serves here as a plain sampler with guidance. It takes

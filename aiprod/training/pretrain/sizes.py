@@ -10,7 +10,7 @@ from typing import Literal
 
 from aiprod.training.objectives.backbones import NoiseLevels
 from aiprod.training.objectives.flow import Drafts
-from aiprod.training.pretrain.parts import CAMERAS, OPTIONAL_CONTROLS
+from aiprod.training.pretrain.parts import CAMERA_PARTS, OPTIONAL_CONTROLS
 from aiprod_components.diffusion.schedulers import shifted_flow
 from aiprod_components.families.model_file import ModelFile, VideoSize
 from aiprod_components.models.aiprod_v2 import specified
@@ -70,7 +70,7 @@ class Size:
 
     def spans_of(self, part: str) -> int:
         """Return the max number of spans that a control or camera LoRA is trained on."""
-        return self.camera_spans if part in CAMERAS else self.control_spans
+        return self.camera_spans if part in CAMERA_PARTS else self.control_spans
 
 
 TINY = Size(
@@ -115,7 +115,7 @@ TINY = Size(
         "listening": 30,
         "tiny_decoder": 1000,
         **dict.fromkeys(OPTIONAL_CONTROLS, 300),
-        **dict.fromkeys(CAMERAS, 1500),
+        **dict.fromkeys(CAMERA_PARTS, 1500),
     },
     vae_crop=Crop(num_frames=9, side=64),
     upsampler_crop=Crop(num_frames=5, side=128),
@@ -167,7 +167,7 @@ SPECIFIED = Size(
         "listening": 2_000,
         "tiny_decoder": 20_000,
         **dict.fromkeys(OPTIONAL_CONTROLS, 3_000),
-        **dict.fromkeys(CAMERAS, 3_000),
+        **dict.fromkeys(CAMERA_PARTS, 3_000),
     },
     vae_crop=Crop(num_frames=17, side=128),
     upsampler_crop=Crop(num_frames=9, side=256),

@@ -17,7 +17,7 @@ from torch import Tensor
 
 from aiprod.training.objectives.sources import Pair, Pixels, Waveforms
 from aiprod.training.pretrain.audio import AudioStore
-from aiprod.training.pretrain.encoded import FULL, HALF, Encoded, LatentStore, keyframe_numbers
+from aiprod.training.pretrain.encoded import FULL_VIEW, HALF_VIEW, Encoded, LatentStore, keyframe_numbers
 from aiprod.training.pretrain.footage import Span, names_of
 from aiprod.training.pretrain.pixels import CropSource, half_resolution
 from aiprod_components.media.frames import to_unit
@@ -37,7 +37,7 @@ class Stores:
 class SpanBatch:
     """A batch of spans of one length, read from the caches. `Clips` in `objectives/sources.py` documents the methods.
 
-    A span is cached in several versions, and `view` names the version to train on. `HALF` and `FULL` are the two
+    A span is cached in several versions, and `view` names the version to train on. `HALF_VIEW` and `FULL_VIEW` are the two
     resolutions. A camera LoRA's name selects the version in which that LoRA's camera move is simulated.
     `dropout` is the probability that a caption is replaced by an empty one.
     """
@@ -50,7 +50,7 @@ class SpanBatch:
     @property
     def video(self) -> VideoShape:
         video = self.spans[0].video
-        divisor = 1 if self.view == FULL else 2  # all other views have half the resolution
+        divisor = 1 if self.view == FULL_VIEW else 2  # all other views have half the resolution
         return replace(video, height=video.height // divisor, width=video.width // divisor)
 
     @cached_property
@@ -61,7 +61,7 @@ class SpanBatch:
         return ["" if rng.random() < self.dropout else rng.choice(span.captions) for span in self.spans]
 
     def halved(self) -> Float[Tensor, "B C T h w"]:
-        return self._latents_in_view(HALF)
+        return self._latents_in_view(HALF_VIEW)
 
     def first_frames(self) -> Float[Tensor, "B C 1 H W"]:
         return self.latents[:, :, :1]  # the VAE is causal, so the first latent frame encodes the first frame alone
@@ -72,7 +72,7 @@ class SpanBatch:
         return {numbers[index]: stills[:, index] for index in sorted(rng.sample(range(len(numbers)), min(count, len(numbers))))}
 
     def control(self, name: str, *, downscale: int) -> Float[Tensor, "B C T h w"]:
-        assert downscale == 1 and self.view == HALF, "controls are kept at the size of stage 1"
+        assert downscale == 1 and self.view == HALF_VIEW, "controls are kept at the size of stage 1"
         return self._latents_in_view(name)
 
     def waveforms(self, rng: random.Random, *, seconds: float, rate: int) -> Waveforms:

@@ -31,7 +31,7 @@ from aiprod_components.models.text.tokenizer_files import read_tokenizer
 from aiprod_components.models.text.video_vocabulary import NUM_TERMS, match_terms
 from aiprod_components.values import VideoShape
 
-NAME = "text_encoder"  # the text encoder's file name, without its ending
+TEXT_ENCODER_NAME = "text_encoder"  # the text encoder's file name, without its ending
 TOKENIZER = "tokenizer"  # subfolder beside the weights
 
 
@@ -50,7 +50,7 @@ def write_initial_encoder(name: str, folder: Path, *, seed: int) -> None:
     encoder.load_published(pretrained_folder := fetch_folder(name))
     nn.init.zeros_(encoder.terms.weight)
     _read_tokenizer(pretrained_folder, name=name).save_pretrained(folder / TOKENIZER)
-    save_model(encoder, folder / NAME, dtype=torch.float16)
+    save_model(encoder, folder / TEXT_ENCODER_NAME, dtype=torch.float16)
 
 
 def _read_tokenizer(published: Path, *, name: str) -> Any:
@@ -86,7 +86,7 @@ class HiddenStateCache:
 
     @torch.no_grad()
     def add(self, texts: Iterable[str], *, weights: Path, device: torch.device, watch: Callable[[int], None]) -> None:
-        encoder = load_model(TextEncoder, TextEncoderConfig, weights / NAME).to(device)
+        encoder = load_model(TextEncoder, TextEncoderConfig, weights / TEXT_ENCODER_NAME).to(device)
         tokenize = make_tokenizer(encoder.config, beside=weights)
         for done, text in enumerate(texts, 1):
             tokens = tokenize([text])
@@ -114,11 +114,11 @@ class CachedPromptEncoder:
         self._states = states
         self._weights = weights
         self._device = device
-        self._layers = Projection(read_config(TextEncoderConfig, weights / f"{NAME}.json"))
-        file = TensorFile(weights / f"{NAME}.safetensors")
+        self._layers = Projection(read_config(TextEncoderConfig, weights / f"{TEXT_ENCODER_NAME}.json"))
+        file = TensorFile(weights / f"{TEXT_ENCODER_NAME}.safetensors")
         self._layers.load_state_dict({name: file.read(name) for name in self._layers.state_dict()})
         self._layers.requires_grad_(learns).to(device)
-        self.learnt: nn.Module | None = self._layers if learns else None
+        self.trainable_layers: nn.Module | None = self._layers if learns else None
 
     def encode(self, texts: list[str], *, video: VideoShape) -> Context:
         rows = [self._states.read(text) for text in texts]
@@ -130,5 +130,7 @@ class CachedPromptEncoder:
     def write(self, folder: Path) -> None:
         learnt = {name: weight.detach().cpu().contiguous() for name, weight in self._layers.state_dict().items()}
         folder.mkdir(parents=True, exist_ok=True)
-        save_file(TensorFile(self._weights / f"{NAME}.safetensors").read_all() | learnt, folder / f"{NAME}.safetensors")
-        shutil.copyfile(self._weights / f"{NAME}.json", folder / f"{NAME}.json")
+        save_file(
+            TensorFile(self._weights / f"{TEXT_ENCODER_NAME}.safetensors").read_all() | learnt, folder / f"{TEXT_ENCODER_NAME}.safetensors"
+        )
+        shutil.copyfile(self._weights / f"{TEXT_ENCODER_NAME}.json", folder / f"{TEXT_ENCODER_NAME}.json")

@@ -114,7 +114,9 @@ def _fit_motion(track: Track, *, shift: Tensor, zoom: Tensor, frame_rate: float)
     shift = shift[:, seen]
     world = torch.stack([x / zoom - shift[0], y / zoom - shift[1], (radius / zoom).log(), angle], dim=-1)
     rest = world - offsets[:, seen]
-    weight = (track.fraction[seen].square() / track.fraction[seen].square().sum())[:, None]  # poses of half-hidden things are uncertain
+    weight = (track.visible_fraction[seen].square() / track.visible_fraction[seen].square().sum())[
+        :, None
+    ]  # poses of half-hidden things are uncertain
     origin = (rest * weight).sum(dim=1)
     miss = ((rest - origin[:, None]).square() * weight).sum(dim=1)
     symmetry = SYMMETRY[track.shape]
@@ -169,12 +171,12 @@ def _count_missing(track: Track, fit: _MotionFit, explanation: _CameraFit) -> in
     x, y, log_radius, angle = (fit.origin + fit.offsets).unbind(dim=1)
     shift, zoom = explanation.shift, explanation.zoom
     poses = torch.stack([(x + shift[0]) * zoom, (y + shift[1]) * zoom, log_radius.exp() * zoom, angle], dim=-1)
-    height, width = track.hidden.shape[1:]
-    expected = (draw_shape(track.shape, poses, height=height, width=width, blur=BLUR_SIGMAS[0]) * ~track.hidden).sum((1, 2))
-    enough = torch.where(track.hidden.any(dim=2).any(dim=1), 30.0, 16.0)  # pixels, more than a soft edge can hide
+    height, width = track.occlusion_mask.shape[1:]
+    expected = (draw_shape(track.shape, poses, height=height, width=width, blur=BLUR_SIGMAS[0]) * ~track.occlusion_mask).sum((1, 2))
+    enough = torch.where(track.occlusion_mask.any(dim=2).any(dim=1), 30.0, 16.0)  # pixels, more than a soft edge can hide
     complete = shape_area(track.shape) * (poses[:, 2] * height).square()
     lost = track.poses[:, 0].isnan() & (expected > 0.6 * complete)
-    return int(((expected > enough) & ((track.mass < 0.4 * expected) | lost)).sum())
+    return int(((expected > enough) & ((track.visible_area < 0.4 * expected) | lost)).sum())
 
 
 def _track_defect(track: Track) -> str | None:
@@ -183,11 +185,11 @@ def _track_defect(track: Track) -> str | None:
         return f"an object {track.colour_error:.0f} colour levels away from {track.colour}"
     if track.blur > MAX_BLUR:
         return f"a blurred {track.shape}"
-    if track.doubt > MAX_AMBIGUOUS_FRAMES:
-        return f"a {track.shape} that is another shape in {track.doubt:.0%} of the frames"
-    hidden = track.hidden.any(dim=2).any(dim=1)
-    plainly = track.misfit[(track.fraction > 0.4) & ~hidden & (track.mass > 12)]
-    partly = track.misfit[(track.fraction > 0.5) & hidden]
+    if track.ambiguous_fraction > MAX_AMBIGUOUS_FRAMES:
+        return f"a {track.shape} that is another shape in {track.ambiguous_fraction:.0%} of the frames"
+    hidden = track.occlusion_mask.any(dim=2).any(dim=1)
+    plainly = track.wrong_pixel_fraction[(track.visible_fraction > 0.4) & ~hidden & (track.visible_area > 12)]
+    partly = track.wrong_pixel_fraction[(track.visible_fraction > 0.5) & hidden]
     if len(plainly) + len(partly) < 4:
         return "an object that is hardly ever seen"
     if (len(plainly) and plainly.quantile(0.9) > MAX_WRONG_PIXELS) or (len(partly) and partly.quantile(0.7) > MAX_WRONG_PIXELS_OCCLUDED):
@@ -204,7 +206,7 @@ def _fit_defect(fit: _MotionFit) -> str | None:
 
 def _first_defect(tracks: list[Track], best: _CameraFit, unexplained: Float[Tensor, "T H W"]) -> str | None:
     """Return the first reason why the clip is not clean, or None."""
-    covered = torch.stack([track.mass for track in tracks]).sum(dim=0).clamp(min=20)
+    covered = torch.stack([track.visible_area for track in tracks]).sum(dim=0).clamp(min=20)
     strange = (unexplained > UNEXPLAINED_DISTANCE).sum((1, 2)) / covered
     if strange.quantile(0.9) > MAX_UNEXPLAINED:
         return "pixels of no known colour"
@@ -254,7 +256,7 @@ def _relate(tracks: list[Track]) -> tuple[str | None, tuple[int, ...]]:
     """Return the relation of two things, and the order in which it holds."""
     if len(tracks) < 2:
         return None, (0,)
-    if tracks[0].hidden.any():
+    if tracks[0].occlusion_mask.any():
         return "in front of", (0, 1)
     dx, dy = (tracks[1].poses - tracks[0].poses)[:, :2].nanmean(dim=0).tolist()
     across = abs(dx) >= abs(dy)

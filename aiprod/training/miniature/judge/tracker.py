@@ -49,12 +49,12 @@ class Track:
     colour_error: float  # distance of the measured colour from the palette colour `colour`
     shape: str
     poses: Float[Tensor, "T 4"]
-    mass: Float[Tensor, " T"]  # the object's visible area, in pixels of a frame 64 pixels high
-    fraction: Float[Tensor, " T"]  # visible fraction of the object
-    hidden: Bool[Tensor, "T H W"]  # pixels where the clip's second object, if it has one, may occlude this object
-    misfit: Float[Tensor, " T"]  # the number of pixels that differ clearly from the ideal shape, divided by the shape's area
+    visible_area: Float[Tensor, " T"]  # the object's visible area, in pixels of a frame 64 pixels high
+    visible_fraction: Float[Tensor, " T"]  # visible fraction of the object
+    occlusion_mask: Bool[Tensor, "T H W"]  # pixels where the clip's second object, if it has one, may occlude this object
+    wrong_pixel_fraction: Float[Tensor, " T"]  # the number of pixels that differ clearly from the ideal shape, divided by the shape's area
     blur: float  # sigma in pixels; 0 if the object is never fully visible
-    doubt: float  # fraction of the frames that look more like another shape
+    ambiguous_fraction: float  # fraction of the frames that look more like another shape
 
 
 # --- matching shapes and poses

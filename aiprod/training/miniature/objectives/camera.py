@@ -16,13 +16,13 @@ from torch import Tensor
 from torch.nn.functional import max_pool2d
 
 from aiprod.training.engine.adapters import Adapters
-from aiprod.training.engine.loss_weights import Stress
+from aiprod.training.engine.loss_weights import LossEmphasis
 from aiprod.training.miniature.objectives.backbones import RenderedFlowRecipe, load_prompt_encoder
 from aiprod.training.miniature.objectives.clips import GRID, Batch
 from aiprod.training.miniature.workspace import workspace_in
 from aiprod.training.miniature.world.render import render
 from aiprod.training.miniature.world.scenes import CAMERAS, PATTERNS
-from aiprod.training.objectives.backbones import Factors
+from aiprod.training.objectives.backbones import LoraSettings
 from aiprod.training.objectives.flow import UNIFORM_WEIGHTING, FlowObjective
 from aiprod.training.objectives.sources import Clips
 from aiprod_components.diffusion.conditioning import GuideTokens
@@ -38,8 +38,8 @@ class CameraRecipe(RenderedFlowRecipe):
     """Configures the camera LoRAs of one stage. `component` names the shared LoRA: `patterns` in stage 1, `patterns_refiner` in stage 2."""
 
     component: Literal["patterns", "patterns_refiner"]  # pyright: ignore[reportIncompatibleVariableOverride]
-    shared: Factors  # rank and layers of the LoRA that all moves share
-    moves: Factors | None = None  # rank and layers of each move's LoRA; stage 2 needs none, since its draft shows the move
+    shared: LoraSettings  # rank and layers of the LoRA that all moves share
+    moves: LoraSettings | None = None  # rank and layers of each move's LoRA; stage 2 needs none, since its draft shows the move
     things: PositiveFloat = 1  # loss weight of the tokens that show an object; they are far fewer than the background's tokens
 
 
@@ -50,8 +50,8 @@ class CameraObjective(FlowObjective):
         super().__init__(recipe, workspace_in(output), recipe.source(output), load_prompt_encoder(output, recipe.device))
         self._object_weight = recipe.things
         self.lora = Adapters(self.model, **recipe.shared.model_dump())
-        # `stack` gives each layer one LoRA per camera move. `velocity_error` chooses the LoRA for each clip.
-        self.moves = None if recipe.moves is None else Adapters(self.model, **recipe.moves.model_dump(), stack=(len(CAMERAS),))
+        # `stack_shape` gives each layer one LoRA per camera move. `velocity_error` chooses the LoRA for each clip.
+        self.moves = None if recipe.moves is None else Adapters(self.model, **recipe.moves.model_dump(), stack_shape=(len(CAMERAS),))
         self.model.add_module("lora", self.lora)
         self.model.add_module("moves", self.moves)
 
@@ -63,10 +63,10 @@ class CameraObjective(FlowObjective):
         levels: Tensor,
         appended: GuideTokens | None,
         rng: random.Random,
-        stress: Stress = UNIFORM_WEIGHTING,
+        stress: LossEmphasis = UNIFORM_WEIGHTING,
     ) -> Tensor:
         if self.moves is not None:
-            self.moves.chosen = [list(CAMERAS).index(scene.camera) for scene in cast(Batch, batch).scenes]
+            self.moves.sample_loras = [list(CAMERAS).index(scene.camera) for scene in cast(Batch, batch).scenes]
         return super().velocity_error(batch, noise=noise, levels=levels, appended=appended, rng=rng, stress=stress)
 
     def weigh_tokens(self, batch: Clips, levels: Tensor) -> Float[Tensor, "B 1 T H W"]:

@@ -31,7 +31,7 @@ def measure_cameras(examiner: Examiner, *, count: int) -> tuple[Metrics, list[Ju
         clip_metrics, samples = list[Metrics](), list[JudgedVideo]()
         for index, scene in enumerate(held_out_scenes(count, mix=SceneMix(patterns=1.0))):
             camera = list(CAMERAS)[(index + 1) % len(CAMERAS)]  # begin after "static", which is first in CAMERAS
-            samples.append(examiner.ask(scene, index, pipeline=pipeline, camera=camera.replace(" ", "_")))
+            samples.append(examiner.generate_and_judge(scene, index, pipeline=pipeline, camera=camera.replace(" ", "_")))
             # "camera_right": the move is correct. "clean": the judge did not refuse the video as blurred or distorted.
             clip_metrics.append({"camera_right": background_shows_move(samples[-1], camera), "clean": samples[-1].refused is None})
         # "attributes_legible": the fraction of the scenes' attributes that the videos show correctly, counting refused videos too.

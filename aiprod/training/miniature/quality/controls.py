@@ -74,9 +74,13 @@ def measure_paths(examiner: Examiner, *, count: int) -> Metrics:
         first_frame_png = encode_png(truth.frames[0, 0])
         first_frame = {"image": {"picture": InputImage(first_frame_png)}}
         videos = {
-            "control `flow`": examiner.ask(prompted, seed, control="flow", **_reference_fields(examiner, "flow", truth)).frames,
-            "control `tracks`, with the true first frame": examiner.ask(prompted, seed, tracks=[track_of(truth)], **first_frame).frames,
-            "none": examiner.ask(prompted, seed, pipeline="distilled").frames,
+            "control `flow`": examiner.generate_and_judge(
+                prompted, seed, control="flow", **_reference_fields(examiner, "flow", truth)
+            ).frames,
+            "control `tracks`, with the true first frame": examiner.generate_and_judge(
+                prompted, seed, tracks=[track_of(truth)], **first_frame
+            ).frames,
+            "none": examiner.generate_and_judge(prompted, seed, pipeline="distilled").frames,
         }
         for setup, frames in videos.items():
             distances[setup].append(distance_from_path(frames, truth))
@@ -99,9 +103,11 @@ def measure_controls(examiner: Examiner, *, count: int) -> tuple[Metrics, list[J
         compare = COMPARISONS[control]
         clips = list[Metrics]()
         for index, prompted, truth in _contradicting_scenes(count, mix):
-            sample = examiner.ask(prompted, index, control=control, **_reference_fields(examiner, control, truth))
+            sample = examiner.generate_and_judge(prompted, index, control=control, **_reference_fields(examiner, control, truth))
             baseline = (
-                _seen_by_stage1(truth.frames)[0] if control == "detail" else examiner.ask(prompted, index, pipeline="distilled").frames
+                _seen_by_stage1(truth.frames)[0]
+                if control == "detail"
+                else examiner.generate_and_judge(prompted, index, pipeline="distilled").frames
             )
             clips.append({"followed": compare(sample.frames, truth), "without": compare(baseline, truth)})
             samples += [sample] if index == 0 else []

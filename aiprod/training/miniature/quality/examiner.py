@@ -90,7 +90,7 @@ class Examiner:
     def frames(self, record: dict[str, Any]) -> UInt8[Tensor, "T H W 3"]:
         return decode_video(self.make(record).data)
 
-    def ask(self, scene: Scene, index: int, **fields: Any) -> JudgedVideo:
+    def generate_and_judge(self, scene: Scene, index: int, **fields: Any) -> JudgedVideo:
         """Make the video of a scene from its caption. `index` is the seed."""
         caption = held_out_caption(scene, index)
         return judge_clip(self.frames({"prompt": caption.text, "seed": index, **fields}), caption)
@@ -166,7 +166,7 @@ def measure_reconstruction(examiner: Examiner, *, count: int) -> Metrics:
 
 def generate_held_out(examiner: Examiner, *, count: int, mix: SceneMix = SceneMix(), **fields: Any) -> list[JudgedVideo]:
     """Make one video for each of `count` held-out scenes, by default of one object on a plain background."""
-    return [examiner.ask(scene, index, **fields) for index, scene in enumerate(held_out_scenes(count, mix=mix))]
+    return [examiner.generate_and_judge(scene, index, **fields) for index, scene in enumerate(held_out_scenes(count, mix=mix))]
 
 
 def measure_refinement(examiner: Examiner, *, count: int) -> Metrics:
@@ -199,7 +199,7 @@ def measure_image_to_video(examiner: Examiner, *, count: int) -> Metrics:
     clips = list[Metrics]()
     for index, scene in enumerate(held_out_scenes(count)):
         first = render_clips([scene], num_frames=1, size=SIZE)[0]
-        sample = examiner.ask(scene, index, image={"picture": InputImage(encode_png(first[0]))})
+        sample = examiner.generate_and_judge(scene, index, image={"picture": InputImage(encode_png(first[0]))})
         clips.append({"first_frame_psnr": frames_psnr(sample.frames[:1], first), "motion_right": sample.right["motion"]})
     return average(clips)
 

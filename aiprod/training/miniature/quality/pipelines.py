@@ -61,7 +61,7 @@ def measure_keyframes(examiner: Examiner, *, count: int) -> tuple[Metrics, list[
     for index, scene in enumerate(held_out_scenes(count)):
         truth = render_clips([scene], num_frames=NUM_FRAMES, size=SIZE)[0]
         given = [{"picture": InputImage(encode_png(truth[frame])), "frame": frame} for frame in KEYFRAMES]
-        sample = examiner.ask(scene, index, keyframes=given)  # generates and judges the video; `index` is the seed
+        sample = examiner.generate_and_judge(scene, index, keyframes=given)  # `index` is the seed
         samples.append(sample)
         frame_psnrs = [frames_psnr(sample.frames[frame : frame + 1], truth[frame : frame + 1]) for frame in range(NUM_FRAMES)]
         at_keyframes = [frame_psnrs[frame] for frame in KEYFRAMES[1:]]
@@ -88,9 +88,9 @@ def measure_canny(examiner: Examiner, *, count: int) -> tuple[Metrics, list[Judg
     clips, samples = list[Metrics](), list[JudgedVideo]()
     for index, scene in enumerate(held_out_scenes(count)):
         truth = render_clips([scene], num_frames=NUM_FRAMES, size=SIZE)
-        sample = examiner.ask(scene, index, reference_video={"footage": Footage(encode_mp4(Frames(truth, FRAME_RATE)))})
+        sample = examiner.generate_and_judge(scene, index, reference_video={"footage": Footage(encode_mp4(Frames(truth, FRAME_RATE)))})
         samples.append(sample)
-        baseline = examiner.ask(scene, index)
+        baseline = examiner.generate_and_judge(scene, index)
         ours, others, edges = (canny_edges(frames) for frames in (sample.frames[None], baseline.frames[None], truth))
         clips.append(
             {
@@ -128,7 +128,7 @@ def measure_chained(examiner: Examiner, *, count: int) -> tuple[Metrics, list[Ju
     joins = [window - 1, 2 * window - overlap - 1]  # the steps from one chunk to the next
     clips, samples = list[Metrics](), list[JudgedVideo]()
     for index, scene in enumerate(held_out_scenes(count, mix=SceneMix(motions=LONG_MOTIONS))):
-        samples.append(examiner.ask(scene, index, num_frames=LONG_VIDEO_FRAMES))
+        samples.append(examiner.generate_and_judge(scene, index, num_frames=LONG_VIDEO_FRAMES))
         steps = _frame_differences(samples[-1].frames)
         largest = max(steps[join] for join in joins)
         others = [step for number, step in enumerate(steps) if number not in joins]

@@ -133,10 +133,10 @@ def test_a_count_that_stands_still_is_reported():
             self.has_heard.set()
 
         @contextmanager
-        def counted(self, what, total):
+        def progress_bar(self, what, total):
             yield lambda done: None
 
-    with HangReporter(Hearing(), silent_seconds=0.5).counted("the VAE", 10) as watch:
+    with HangReporter(Hearing(), silent_seconds=0.5).progress_bar("the VAE", 10) as watch:
         watch(3)
         assert Hearing.has_heard.wait(60)
     assert "the VAE has stood at 3 of 10" in Hearing.said[0]

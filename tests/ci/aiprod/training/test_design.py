@@ -38,12 +38,12 @@ def share_of_input(config):
 
 def test_the_specified_depth_passes_its_input_through():
     recipe = new_recipe("specified")
-    assert share_of_input(recipe.sized.backbone) > 0.99 and share_of_input(recipe.sized.sound_stream.sound) > 0.99
-    assert share_of_input(released(recipe).sized.backbone) < 0.05
+    assert share_of_input(recipe.preset.backbone) > 0.99 and share_of_input(recipe.preset.sound_stream.sound) > 0.99
+    assert share_of_input(released(recipe).preset.backbone) < 0.05
 
 
 def test_a_released_run_keeps_its_networks_and_its_stage_2():
-    size = released(new_recipe("specified")).sized
+    size = released(new_recipe("specified")).preset
     assert (size.backbone, size.vae, size.sound_stream) == (specified.BACKBONE, specified.VAE, specified.AUDIO_STREAM)
     assert (size.model.refinement_sigmas, size.drafts.lowest) == ((0.909375, 0.725, 0.421875, 0.0), 0.7)
 
@@ -51,7 +51,7 @@ def test_a_released_run_keeps_its_networks_and_its_stage_2():
 @pytest.mark.parametrize("name", SIZES)
 def test_stage_2_keeps_the_energy_of_normal_texture(name):
     """With the exact velocity of a normal variable, an Euler step multiplies it by a known factor."""
-    size, variance = new_recipe(name).sized, 0.25
+    size, variance = new_recipe(name).preset, 0.25
     sigmas = size.model.refinement_sigmas
     energy = (1 - sigmas[0]) ** 2 * variance + sigmas[0] ** 2
     for sigma, following in pairwise(sigmas):
@@ -61,7 +61,7 @@ def test_stage_2_keeps_the_energy_of_normal_texture(name):
 
 
 def test_the_pixel_filter_gives_the_same_frames_in_chunks():
-    vae = random_network(new_recipe("tiny").sized.vae)
+    vae = random_network(new_recipe("tiny").preset.vae)
     torch.manual_seed(0)
     latents = 0.3 * torch.randn(1, 64, 4, 2, 2)
     unfiltered = vae.decode(latents)

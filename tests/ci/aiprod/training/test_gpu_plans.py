@@ -48,15 +48,15 @@ def test_more_time_buys_a_larger_video():
 
 def test_without_a_time_the_size_and_the_steps_are_the_default_ones():
     recipe, _ = fitted(card="gtx1070")
-    assert recipe.size == recipe.sized.model.video == new_recipe("specified").size
-    assert {part: settings.steps for part, settings in recipe.parts.items()}.items() <= recipe.sized.steps.items()
+    assert recipe.size == recipe.preset.model.video == new_recipe("specified").size
+    assert {part: settings.steps for part, settings in recipe.parts.items()}.items() <= recipe.preset.steps.items()
 
 
 def test_wishes_win_over_what_is_chosen():
     user_settings = {"size": {"width": 384, "height": 384}, "vae": {"steps": 77, "at_once": 2}, "offloaded": True, "precision": "float32"}
     recipe, needs = fitted(card="h100", time="10 days", **user_settings)
     assert (recipe.size.width, recipe.size.height, recipe.offloaded, recipe.precision) == (384, 384, True, "float32")
-    assert (recipe.parts["vae"].steps, recipe.parts["vae"].rows) == (77, 2)
+    assert (recipe.parts["vae"].steps, recipe.parts["vae"].micro_batch) == (77, 2)
     assert 0.98 < needs.seconds / parse_duration("10 days") <= 1
 
 
@@ -68,11 +68,11 @@ def test_a_cpu_without_a_gpu_changes_nothing():
 def test_a_real_gpu_is_asked_for_its_free_memory_and_its_precision(monkeypatch):
     pretend_gtx_1070(monkeypatch)
     small, needs = fitted()
-    assert (small.precision, small.offloaded, small.parts["refiner"].rows) == ("float32", True, 1)
+    assert (small.precision, small.offloaded, small.parts["refiner"].micro_batch) == ("float32", True, 1)
     assert max(step.peak for step in needs.steps.values()) < 7.4e9
     pretend_gpu(monkeypatch, "NVIDIA H100 80GB HBM3", free=84e9, capability=(9, 0))
     large, _ = fitted()
-    assert (large.precision, large.offloaded, large.parts["refiner"].rows) == ("bfloat16", False, 4)
+    assert (large.precision, large.offloaded, large.parts["refiner"].micro_batch) == ("bfloat16", False, 4)
 
 
 def test_a_run_that_goes_on_keeps_settings_that_fit_and_tightens_others(monkeypatch):
@@ -130,7 +130,7 @@ def test_a_run_has_the_settings_of_its_plan_and_keeps_size_and_steps_when_it_goe
         return plan_model(source, changes, parts=(), folder=folder, watcher=Watching(), fit=fit_recipe)
 
     first = plan(clips, **user_settings)
-    assert first.recipe.parts["simple"].steps != first.recipe.sized.steps["simple"]
+    assert first.recipe.parts["simple"].steps != first.recipe.preset.steps["simple"]
     (folder / "vae").mkdir(parents=True)
     record_run(first)
     write_checkpoint({"step": 1}, folder / "vae", after_step=0)

@@ -7,7 +7,7 @@ import pytest
 import torch
 import yaml
 
-from aiprod.training.engine.loss_weights import Stress, weigh_changes
+from aiprod.training.engine.loss_weights import LossEmphasis, weigh_changes
 from aiprod.training.finetune.phases import plan_phases
 from aiprod.training.finetune.recipe import TuningRecipe
 from aiprod.training.finetune.run import train_run
@@ -58,7 +58,7 @@ def test_each_phase_begins_with_the_weights_of_the_one_before(
         results.append(str(train_run(run, watcher=Quiet())))
     assert [recipe.denoiser for recipe in recipes] == [None, *results[:-1]]
     assert [recipe.name for recipe in recipes] == [*(phase["name"] for phase in chosen[:-1]), "aiprod-v2"]
-    assert all(recipe.stress != Stress() for recipe in recipes)
+    assert all(recipe.stress != LossEmphasis() for recipe in recipes)
     assert "aiprod-v2" in make_family("miniature").loras
     assert not list(plan_phases(file, tiny, folder=tmp_path / "run", watcher=Quiet()))  # the same command has nothing left to do
 
@@ -66,7 +66,7 @@ def test_each_phase_begins_with_the_weights_of_the_one_before(
 def test_what_moves_and_what_changes_the_light_can_count_more() -> None:
     clip = torch.zeros(1, 2, 3, 1, 4)
     clip[:, :, 1:, :, 0] = 1  # one place changes in the second frame
-    (still, moving) = weigh_changes(clip, Stress(motion=2.0))[0, 0, 1, 0, [1, 0]]
+    (still, moving) = weigh_changes(clip, LossEmphasis(motion=2.0))[0, 0, 1, 0, [1, 0]]
     assert still == 1 and moving == 1 + 2 * 8  # eight times the average change
-    assert weigh_changes(clip, Stress(light=1.0))[0, 0, :, 0, 0].tolist() == [1, 3, 1]
-    assert (weigh_changes(clip, Stress()) == 1).all()
+    assert weigh_changes(clip, LossEmphasis(light=1.0))[0, 0, :, 0, 0].tolist() == [1, 3, 1]
+    assert (weigh_changes(clip, LossEmphasis()) == 1).all()

@@ -9,7 +9,7 @@ import torch
 import yaml
 from torch import Tensor, nn
 
-from aiprod.training.engine.loop import Loop, Loss
+from aiprod.training.engine.loop import BatchLoss, Loop
 from aiprod.training.engine.matrix_optimizer import MatrixOptimizer
 from aiprod.training.engine.optimizer import Muon
 from aiprod.training.miniature.dataset import render_clips
@@ -72,7 +72,7 @@ def test_a_step_follows_the_mean_gradient_of_its_own_batches_up_to_the_clip(tmp_
     schedule = RecipeSchedule(steps=3, learning_rate=1.0, gradient_clip=3.0)
 
     def loss(batch):
-        return Loss(batch * layer.weight.sum(), {})
+        return BatchLoss(batch * layer.weight.sum(), {})
 
     loop = Loop(layer, loss, optimizer, schedule, tmp_path, torch.device("cpu"), torch.float32, accumulation=2)
     loop.run(watch=lambda *_: None)

@@ -13,7 +13,7 @@ from aiprod.training.data.cache import Example
 from aiprod.training.engine.adapters import Adapters
 from aiprod.training.finetune.flow import ClipErrors, FlowLoss
 from aiprod.training.finetune.planner import make_recipe
-from aiprod.training.finetune.recipe import Stress, TuningRecipe
+from aiprod.training.finetune.recipe import LossEmphasis, TuningRecipe
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import AiprodError
 from aiprod_components.tensors import PromptEmbeds
@@ -117,7 +117,7 @@ def test_a_prompt_is_preserved_outside_of_the_clips_mask_too(clips: Path, tmp_pa
 
 def test_what_is_preserved_counts_as_much_as_hard_clips() -> None:
     errors = ClipErrors(("new", "old"), (0, 1), torch.tensor([1.0, 0.01]), preserved=(1,))
-    assert errors.loss(errors.each, Stress(hard_clips=2)).item() == pytest.approx((1 + 0.005) / 1.5, rel=0.01)
+    assert errors.loss(errors.each, LossEmphasis(hard_clips=2)).item() == pytest.approx((1 + 0.005) / 1.5, rel=0.01)
 
 
 def test_only_a_lora_with_a_trigger_preserves_other_prompts() -> None:

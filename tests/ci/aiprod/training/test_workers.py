@@ -29,7 +29,7 @@ class Killer:
         self.said.append(text)
 
     @contextmanager
-    def counted(self, what: str, total: int) -> Iterator[Callable[[int], None]]:
+    def progress_bar(self, what: str, total: int) -> Iterator[Callable[[int], None]]:
         def watch(done: int) -> None:
             if what != "training":
                 return

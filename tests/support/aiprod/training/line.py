@@ -7,7 +7,7 @@ from pathlib import Path
 import torch
 from torch import nn
 
-from aiprod.training.engine.loop import Loop, Loss, Schedule
+from aiprod.training.engine.loop import BatchLoss, Loop, Schedule
 from aiprod.training.engine.ranks import is_rank_zero, shard
 from aiprod.training.objectives.base import BaseRecipe, Objective, RecipeSchedule, Workspace
 from aiprod_components.errors import InvalidMediaError
@@ -61,5 +61,7 @@ def train_sharded(folder, *, steps):
     folder.mkdir(exist_ok=True)
     schedule = Schedule(steps=steps, learning_rate=1e-2, checkpoint_every_seconds=1e-9)
     optimizer = torch.optim.AdamW(line.model.parameters())
-    loop = Loop(line.model, lambda step: Loss(line.loss(step)["loss"], {}), optimizer, schedule, folder, torch.device("cpu"), torch.float32)
+    loop = Loop(
+        line.model, lambda step: BatchLoss(line.loss(step)["loss"], {}), optimizer, schedule, folder, torch.device("cpu"), torch.float32
+    )
     loop.run(watch=lambda step, figures: None)

@@ -54,7 +54,7 @@ class Watching:
         self.said.append(text)
 
     @contextmanager
-    def counted(self, what, total):
+    def progress_bar(self, what, total):
         def watch(done):
             if what == self.kills:
                 raise Killed

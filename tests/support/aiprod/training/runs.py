@@ -31,7 +31,7 @@ class Quiet:
         pass
 
     @contextmanager
-    def counted(self, what: str, total: int) -> Iterator[Callable[[int], None]]:
+    def progress_bar(self, what: str, total: int) -> Iterator[Callable[[int], None]]:
         def watch(done: int) -> None:
             if what == "training" and self.left is not None:
                 self.left -= 1

@@ -13,5 +13,5 @@ SCENE = Scene((SceneObject("ball", "red", "big", "stays still", "slowly", (0.0, 
 
 @pytest.mark.parametrize("camera", slow_but(list(CAMERAS), "dolly left"))
 def test_the_ground_moves_as_under_this_camera_and_no_other(camera):
-    sample = Examiner(make_family("miniature")).ask(SCENE, 0, pipeline="distilled", camera=camera.replace(" ", "_"))
+    sample = Examiner(make_family("miniature")).generate_and_judge(SCENE, 0, pipeline="distilled", camera=camera.replace(" ", "_"))
     assert [each for each in CAMERAS if background_shows_move(sample, each)] == [camera]

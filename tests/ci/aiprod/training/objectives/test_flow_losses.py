@@ -148,7 +148,7 @@ def test_a_hard_clip_counts_by_its_error_outside_of_given_frames(beginning, tiny
 def test_the_lora_trainer_weights_a_hard_clip_against_the_others_and_logs_the_plain_mean(tiny):
     loss = oracles.tuning(tiny, BY_CLIP, stress={"hard_clips": 0.5}).loss(0)
     assert loss.value.item() == pytest.approx((1 * 1 + 3 * 9) / (1 + 3), rel=1e-4)
-    assert loss.figures["loss"].item() == pytest.approx((1 + 9) / 2, rel=1e-4)
+    assert loss.metrics["loss"].item() == pytest.approx((1 + 9) / 2, rel=1e-4)
 
 
 def test_the_lora_trainer_adds_the_error_of_audio_at_its_videos_noise_level(tiny):

@@ -134,8 +134,8 @@ def test_the_loss_falls_on_clips_that_training_never_saw(kind, folder_of, tmp_pa
 
 def test_a_pair_that_is_stopped_in_each_of_its_halves_ends_with_the_same_bytes(pair, clips, folder_of, tmp_path):
     class Stopping(Quiet):
-        def counted(self, what, total):
-            return super().counted(what.split()[0], total)
+        def progress_bar(self, what, total):
+            return super().progress_bar(what.split()[0], total)
 
     run = planned(clips, folder_of("wan-2.2-a14b"), tmp_path, name="pair", steps=4, save_every_seconds=1e-6)
     for steps, ended in ((2, []), (3, ["pair_high_noise"])):
