@@ -25,7 +25,7 @@ from aiprod_client import many
 from aiprod_client.backends import run_each
 from aiprod_client.errors import AiprodClientError, NoAnswerError
 from aiprod_client.many import DEFAULT_PATIENCE, IN_FLIGHT, Items, PromptRequest, Result, Sleep
-from aiprod_client.playback import Failures
+from aiprod_client.playback import FailureBackoff
 from aiprod_client.retries import DEFAULT_RETRIES, MAX_RETRY_AFTER_SECONDS, is_outage
 from aiprod_client.settings import FILE_LISTS, FILES, Media, VideoSettings, as_list, read_media
 from aiprod_client.transports import is_this_machine
@@ -287,7 +287,7 @@ class GrpcClient:
         """`Client.play`: iterate over the bytes of a video while it is made. A call that breaks is continued."""
         if patience:  # only a server that has answered is waited for
             self.get(video_id)
-        failures = Failures(DEFAULT_RETRIES, patience=patience)
+        failures = FailureBackoff(DEFAULT_RETRIES, patience=patience)
         while True:
             before = offset
             try:

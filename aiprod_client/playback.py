@@ -16,7 +16,7 @@ from aiprod_client.retries import MAX_RETRY_AFTER_SECONDS, NO_RETRIES, Retries, 
 from aiprod_client.video import VideoJob
 
 
-class Failures:
+class FailureBackoff:
     """Counts a stream's consecutive failures, and decides how long to wait before the next request.
 
     `retries` decides the waits at first. If the retries are used up and the server is down, requests continue for
@@ -56,7 +56,7 @@ async def play(connection: Connection, video: str | VideoJob, *, offset: int, pa
     """
     if patience:  # a server that is unreachable from the start causes an error here, and is not waited for
         await connection.send(routes.retrieve(video))
-    failures = Failures(connection.retries, patience=patience)
+    failures = FailureBackoff(connection.retries, patience=patience)
     while True:
         start_offset = offset
         response = None

@@ -20,10 +20,10 @@ DATA_URL = re.compile(r"data:[^,]*;base64,")
 MODELS = Request("GET", "/v1/models")
 MAX_JSON_BYTES = 35_000_000  # the server's limit; a larger body could break the connection before the refusal arrives
 MAX_FORM_BYTES = 535_000_000  # the largest multipart form, which carries videos and audio as files
-SILENCE_SECONDS = 45.0  # an event stream that is silent this long counts as broken; the server sends something every 15 s
+READ_TIMEOUT_SECONDS = 45.0  # an event stream that is silent this long counts as broken; the server sends something every 15 s
 # A video stream is fetched in pieces of this size, one request each. This limits what the server buffers for a slow reader.
-STREAM_BYTES = 4 * 2**20
-WAIT_SECONDS = 30  # how long the server holds a long poll; proxies end silent requests after a minute
+STREAM_PIECE_BYTES = 4 * 2**20
+LONG_POLL_SECONDS = 30  # how long the server holds a long poll; proxies end silent requests after a minute
 
 
 def plan(body: Mapping[str, Any]) -> Request:
@@ -99,15 +99,15 @@ def retrieve(video: str | VideoJob) -> Request:
 
 
 def retrieve_ended(video: str | VideoJob) -> Request:
-    """Build a long poll that returns when the job has ended, or after WAIT_SECONDS."""
-    return Request("GET", _path_of(video), params={"wait": WAIT_SECONDS}, timeout=SILENCE_SECONDS)
+    """Build a long poll that returns when the job has ended, or after LONG_POLL_SECONDS."""
+    return Request("GET", _path_of(video), params={"wait": LONG_POLL_SECONDS}, timeout=READ_TIMEOUT_SECONDS)
 
 
 def ended(ids: Iterable[str], *, wait: bool) -> Request:
-    """Build a request for those jobs that have ended. With `wait`, it returns when there is one, or after WAIT_SECONDS."""
-    params = {"wait": WAIT_SECONDS if wait else 0}
+    """Build a request for those jobs that have ended. With `wait`, it returns when there is one, or after LONG_POLL_SECONDS."""
+    params = {"wait": LONG_POLL_SECONDS if wait else 0}
     content = dumps({"ids": list(ids)}).encode()
-    return Request("POST", f"{VIDEOS}/wait", params, {"content-type": "application/json"}, content, timeout=SILENCE_SECONDS)
+    return Request("POST", f"{VIDEOS}/wait", params, {"content-type": "application/json"}, content, timeout=READ_TIMEOUT_SECONDS)
 
 
 def delete(video: str | VideoJob) -> Request:
@@ -122,7 +122,7 @@ def events(video: str | VideoJob, *, previews: bool) -> Request:
     # Compression would hold back events.
     headers = {"accept": "text/event-stream", "accept-encoding": "identity"}
     return Request(
-        "GET", f"{_path_of(video)}/events", params={} if previews else {"previews": "false"}, headers=headers, timeout=SILENCE_SECONDS
+        "GET", f"{_path_of(video)}/events", params={} if previews else {"previews": "false"}, headers=headers, timeout=READ_TIMEOUT_SECONDS
     )
 
 
@@ -132,7 +132,7 @@ def content(video: str | VideoJob, *, variant: str) -> Request:
 
 
 def stream(video: str | VideoJob, *, offset: int) -> Request:
-    params = {"offset": offset, "length": STREAM_BYTES}
+    params = {"offset": offset, "length": STREAM_PIECE_BYTES}
     return Request("GET", f"{_path_of(video)}/stream", params=params, headers={"accept-encoding": "identity"})
 
 

@@ -28,10 +28,10 @@ def is_this_machine(host: str) -> bool:
 
 
 class _Transports(Generic[T]):
-    """Creates and caches one transport for each combination of proxy and TLS. `kind` is httpx2's blocking or async transport class."""
+    """Creates and caches one of httpx2's transports, blocking or async, for each combination of proxy and TLS."""
 
-    def __init__(self, kind: Callable[..., T]) -> None:
-        self._kind = kind
+    def __init__(self, transport_class: Callable[..., T]) -> None:
+        self._transport_class = transport_class
         self._transports: dict[tuple[str | None, bool], T] = {}  # by the proxy's URL, and whether TLS is used
 
     def __iter__(self) -> Iterator[T]:
@@ -46,7 +46,7 @@ class _Transports(Generic[T]):
         if cache_key not in self._transports:
             certificates = self._certificates if needs_certificates else False  # without TLS, there is nothing to verify
             self._transports[cache_key] = (
-                self._kind(verify=certificates) if proxy is None else self._through_proxy(proxy, url, certificates)
+                self._transport_class(verify=certificates) if proxy is None else self._through_proxy(proxy, url, certificates)
             )
         return self._transports[cache_key]
 
@@ -56,7 +56,7 @@ class _Transports(Generic[T]):
         names = [name for scheme in (url.scheme, "all") for name in (f"{scheme}_proxy", f"{scheme}_proxy".upper())]
         name = next((name for name in names if os.environ.get(name)), "proxy")  # if none is set, macOS or Windows supplied the proxy
         try:
-            return self._kind(verify=certificates, proxy=proxy)
+            return self._transport_class(verify=certificates, proxy=proxy)
         except ImportError as error:
             raise _broken(name, "names a SOCKS proxy, which needs another package: pip install 'httpx2[socks]', or unset it") from error
         except (ValueError, httpx2.InvalidURL) as error:

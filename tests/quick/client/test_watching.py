@@ -108,7 +108,7 @@ def test_who_wants_only_the_end_asks_for_no_previews_and_lets_the_server_hold_it
 
 def test_a_stream_that_never_tells_anything_gives_way_to_polling(server: Server, client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     """As behind a proxy that keeps a stream to itself until it ends."""
-    monkeypatch.setattr(routes, "SILENCE_SECONDS", 0.1)
+    monkeypatch.setattr(routes, "READ_TIMEOUT_SECONDS", 0.1)
 
     def hush() -> Iterator[bytes]:
         time.sleep(0.3)

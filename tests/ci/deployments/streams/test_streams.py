@@ -126,7 +126,7 @@ def test_late_and_reconnecting_clients_get_the_same_bytes(server, tmp_path, monk
     video_id = server.make(LONG)["id"]
     path = f"/v1/videos/{video_id}/stream"
     whole = server.http.get(path).content
-    monkeypatch.setattr(routes, "STREAM_BYTES", 5000)
+    monkeypatch.setattr(routes, "STREAM_PIECE_BYTES", 5000)
     monkeypatch.setattr(grpc, "STREAM_BYTES", 5000)
     server.server.cuts["stream"] = [100, 3000]
     assert b"".join(server.client.play(video_id)) == b"".join(server.grpc.play(video_id)) == whole and len(decode_video(whole)) == 65
