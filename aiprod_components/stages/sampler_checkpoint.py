@@ -8,8 +8,9 @@ import torch
 from aiprod_components.diffusion.samplers import Memory
 from aiprod_components.tensors import TensorTree
 
-# A sampler's state has two streams: the video (`state.pictures`) and the audio (`state.sound`). A sampler step
-# changes these fields of a stream:
+# The two streams of a sampler's state, each with the key under which a checkpoint stores it.
+STREAM_KEYS = {"video_stream": "pictures", "audio_stream": "sound"}
+# A sampler step changes these fields of a stream:
 #   x         the noisy latents
 #   momentum  the running average of adaptive projected guidance (APG)
 #   velocity  the previous step's prediction, for previews; not every architecture has it
@@ -22,13 +23,14 @@ def make_checkpoint(state: Any, **more: Any) -> TensorTree:
 
     `more` has any other values that an architecture needs to resume, such as the state of its noise generator.
     """
-    return TensorTree.of({"done": state.done, "pictures": _changed(state.pictures), "sound": _changed(state.sound), **more})
+    streams = {key: _changed(getattr(state, name)) for name, key in STREAM_KEYS.items()}
+    return TensorTree.of({"done": state.done, **streams, **more})
 
 
 def resume(state: Any, checkpoint: TensorTree, *, device: torch.device) -> tuple[Any, dict[str, Any]]:
     """Apply a checkpoint to a newly started state. Return the resulting state, and the `more` that `make_checkpoint` got."""
     more: dict[str, Any] = checkpoint.open(device)
-    streams = {name: _restored(getattr(state, name), more.pop(name)) for name in ("pictures", "sound")}
+    streams = {name: _restored(getattr(state, name), more.pop(key)) for name, key in STREAM_KEYS.items()}
     return replace(state, done=more.pop("done"), **streams), more
 
 

@@ -91,12 +91,12 @@ class FlowStage(PreparesSampling):
             device=self._device,
         )
         # With the option `reference`, tokens are not grouped by noise level: each is modulated separately.
-        return replace(state, group=1) if self._family.options.reference else state
+        return replace(state, tokens_per_level=1) if self._family.options.reference else state
 
     def kind(self, state: FlowState) -> Hashable:
         """Return the batching key: states with equal keys can take a step together."""
         loras = state.loras if self._family.options.compile else ()  # compiled blocks ignore unfused LoRAs
-        return state.video, state.pictures is None, state.follows_audio, state.guides.values.shape, loras
+        return state.video, state.video_stream is None, state.follows_audio, state.guides.values.shape, loras
 
     @torch.inference_mode()
     def step(self, states: Sequence[FlowState]) -> list[FlowState]:
@@ -133,19 +133,19 @@ class FlowStage(PreparesSampling):
 
     def finish(self, state: FlowState) -> Latents | AudioLatents:
         """Return the latents. Raises NumericalError when numbers overflowed, which would show as a black video."""
-        if not all(stream.x.isfinite().all() for stream in (state.pictures, state.sound) if stream is not None):
+        if not all(stream.x.isfinite().all() for stream in (state.video_stream, state.audio_stream) if stream is not None):
             raise NumericalError(
                 "the latents are not finite after the last step; lower guidance_scale or the scales of loras and skip_guidance"
             )
-        audio = state.made_audio if state.sound is None else state.sound.x.cpu()
-        if state.pictures is not None:
-            return Latents(state.pictures.x.cpu(), audio)
+        audio = state.made_audio if state.audio_stream is None else state.audio_stream.x.cpu()
+        if state.video_stream is not None:
+            return Latents(state.video_stream.x.cpu(), audio)
         assert audio is not None, "a request without video is for audio"
         return AudioLatents(audio)
 
     def predict_result(self, before: FlowState, after: FlowState) -> Latents | AudioLatents:
-        assert after.pictures is not None, "audio has no draft"
-        return self.finish(replace(after, pictures=replace(after.pictures, x=_heading(before, after))))
+        assert after.video_stream is not None, "audio has no draft"
+        return self.finish(replace(after, video_stream=replace(after.video_stream, x=_heading(before, after))))
 
     def save_checkpoint(self, state: FlowState) -> TensorTree:
         """Keep the block cache too: without it the request would go on to another video."""
@@ -158,7 +158,7 @@ class FlowStage(PreparesSampling):
     @torch.inference_mode()
     def preview(self, before: FlowState, after: FlowState) -> UInt8[Tensor, "T h w 3"] | None:
         """Return small frames of the clean latents that the step predicted, evenly spaced from the first to the last."""
-        if before.pictures is None or after.pictures is None:
+        if before.video_stream is None or after.video_stream is None:
             return None
         if self._tiny_decoder is not None:
             return self._tiny_decoder.preview(_heading(before, after))
@@ -172,9 +172,9 @@ class FlowStage(PreparesSampling):
 
 def _heading(before: FlowState, after: FlowState) -> Float[Tensor, "1 C T H W"]:
     """Return the clean latents that a step predicted."""
-    assert before.pictures is not None and after.pictures is not None, "only video has previews"
-    velocity = None if after.done == after.total else after.pictures.velocity
-    return after.pictures.x if velocity is None else before.pictures.x - before.pictures.levels(before.done) * velocity
+    assert before.video_stream is not None and after.video_stream is not None, "only video has previews"
+    velocity = None if after.done == after.total else after.video_stream.velocity
+    return after.video_stream.x if velocity is None else before.video_stream.x - before.video_stream.levels(before.done) * velocity
 
 
 class Denoiser(FlowStage):

@@ -53,7 +53,7 @@ class Row(NamedTuple):
     # If the model's option `cache` is on, `stages/block_cache.py` decides whether to reuse the residuals.
     # If that option is off, `residuals` is None unless the request skips this pass in this sampler step.
     residuals: BlockResiduals | None = None
-    group: int = 1  # how many consecutive video tokens share a noise level
+    tokens_per_level: int = 1  # how many consecutive video tokens share a noise level
     caches_residuals: bool = False  # whether to store this pass's residuals, because the next sampler step skips the pass and reuses them
 
 
@@ -143,7 +143,7 @@ class FlowNetwork:
                 torch.cat([row.guides.levels for row in rows]),
             ),
         )
-        return replace(tokens, group=math.gcd(*(row.group for row in rows)))
+        return replace(tokens, group=math.gcd(*(row.tokens_per_level for row in rows)))
 
     def _audio_tokens(self, rows: Sequence[Row]) -> Tokens | None:
         queries = [row.audio_input for row in rows if row.audio_input is not None]

@@ -60,7 +60,7 @@ class Stream:
 
 @dataclass(frozen=True)
 class FlowState:
-    """A request between two steps: its video stream (`pictures`), its audio stream (`sound`), or both.
+    """A request between two steps: its video stream, its audio stream, or both.
 
     - `done` counts finished steps.
     - `guides` are the tokens of keyframes and reference clips, which the network sees in addition to the video.
@@ -69,11 +69,11 @@ class FlowState:
     - `follows_audio` means that the request supplied all the audio, so the video attends to it. All requests of a
       batch must agree on this.
     - `block_cache` holds the last full pass of each kind, if the option `cache` is on or the next pass is skipped.
-    - `group` is how many consecutive video and guide tokens share a noise level in every step.
+    - `tokens_per_level` is how many consecutive video and guide tokens share a noise level in every step.
     """
 
-    pictures: Stream | None
-    sound: Stream | None
+    video_stream: Stream | None
+    audio_stream: Stream | None
     done: int
     sampling: Sampling
     prompt_embeds: PromptEmbeds
@@ -84,7 +84,7 @@ class FlowState:
     made_audio: Float[Tensor, "1 A L 1"] | None = None
     follows_audio: bool = False
     block_cache: Mapping[Pass, BlockResiduals] = field(default_factory=dict[Pass, BlockResiduals])
-    group: int = 1
+    tokens_per_level: int = 1
 
     @property
     def total(self) -> int:
@@ -106,8 +106,8 @@ class FlowState:
 
     def noisy_guides(self, levels: Float[Tensor, "1 1 T H W"]) -> GuideTokens:
         """Return the guides with the noise that they have when the video is at these noise levels."""
-        assert self.pictures is not None, "guides are for video"
-        sigma = levels.max() / self.pictures.mask.max().clamp(min=1e-6)  # of a position without pins
+        assert self.video_stream is not None, "guides are for video"
+        sigma = levels.max() / self.video_stream.mask.max().clamp(min=1e-6)  # of a position without pins
         level = self.guides.levels * sigma
         values = add_noise(self.guides.values, noise=self.guide_noise, sigma=rearrange(level, "b n -> b n 1"))
         return replace(self.guides, values=values, levels=level)
@@ -132,17 +132,17 @@ def start_flow(
     guides = _to_tokens(() if isinstance(call, DenoiseAudio) else call.guides, video=call.video, grid=grid, patch=patch)
     guide_noise = draw_noise(tuple(guides.values.shape), seed=sampling.seed, purpose=f"{purpose} guides")
     pinned = None if isinstance(call, DenoiseAudio) else _pin_images(call, grid=grid)
-    images = None if pinned is None else _start(pinned, sampling, purpose=purpose, noise=noise, device=device)
-    heard = None
+    video_stream = None if pinned is None else _start(pinned, sampling, purpose=purpose, noise=noise, device=device)
+    audio_stream = None
     follows_audio = False
     if audio_config is not None:
         sigmas = tuple(audio_config.lagging(sigma) for sigma in sampling.sigmas)
         given = _pin_audio(call, audio_config, grid=grid)
         follows_audio = not given.denoise_mask.any()
-        heard = _start(given, replace(sampling, sigmas=sigmas), purpose=f"{purpose} sound", device=device)
+        audio_stream = _start(given, replace(sampling, sigmas=sigmas), purpose=f"{purpose} sound", device=device)
     return FlowState(
-        pictures=images,
-        sound=heard,
+        video_stream=video_stream,
+        audio_stream=audio_stream,
         done=0,
         sampling=sampling,
         prompt_embeds=cast(PromptEmbeds, call.prompt_embeds).to(device),
@@ -152,7 +152,7 @@ def start_flow(
         loras=call.loras,
         made_audio=cast(Latents, call.latents).audio if isinstance(call, Refine) else None,
         follows_audio=follows_audio,
-        group=1 if pinned is None else math.gcd(*_run_lengths(pinned.denoise_mask), *_run_lengths(guides.levels)),
+        tokens_per_level=1 if pinned is None else math.gcd(*_run_lengths(pinned.denoise_mask), *_run_lengths(guides.levels)),
     )
 
 

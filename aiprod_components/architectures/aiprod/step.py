@@ -19,7 +19,7 @@ from aiprod_components.stages.guided_step import GuidedStep, StreamStep, Velocit
 class RunningStep(GuidedStep):
     """One request's sampler step in progress.
 
-    A request has up to two streams of latents: video (`state.pictures`) and audio (`state.sound`). A missing one is None.
+    A request has up to two streams of latents, video and audio. A missing one is None.
     `state.done` is the number of finished sampler steps.
     With `is_cached`, a pass may skip transformer blocks and reuse their earlier result (`stages/block_cache.py`).
     """
@@ -33,9 +33,9 @@ class RunningStep(GuidedStep):
 
         sampling = state.sampling
         # A request for audio alone applies its main guidance to the audio.
-        audio_guidance = sampling.guidance if state.pictures is None else sampling.audio_guidance
-        video_step = start(state.pictures, sampling.guidance)
-        audio_step = start(state.sound, audio_guidance)
+        audio_guidance = sampling.guidance if state.video_stream is None else sampling.audio_guidance
+        video_step = start(state.video_stream, sampling.guidance)
+        audio_step = start(state.audio_stream, audio_guidance)
         super().__init__((video_step, audio_step), sampling, state.done, state.block_cache, is_cached=is_cached)
         self._state = state
 
@@ -64,7 +64,7 @@ class RunningStep(GuidedStep):
                 has_cross_attention=kind != "isolated",  # an isolated pass predicts video and audio separately
                 loras=state.loras,
                 residuals=self.reusable_residuals(kind),
-                group=state.group,
+                tokens_per_level=state.tokens_per_level,
                 caches_residuals=self.stores_residual(kind),
             )
             for kind in self.passes
@@ -78,8 +78,8 @@ class RunningStep(GuidedStep):
         return prompt.negative_embeds, prompt.negative_mask
 
     def result(self) -> FlowState:
-        images, audio = (step and step.result(velocity=step.guided_velocities[0]) for step in self._streams)
-        return replace(self._state, pictures=images, sound=audio, done=self._state.done + 1, block_cache=self.block_cache)
+        video, audio = (step and step.result(velocity=step.guided_velocities[0]) for step in self._streams)
+        return replace(self._state, video_stream=video, audio_stream=audio, done=self._state.done + 1, block_cache=self.block_cache)
 
 
 def _guide(stream: StreamStep, velocities: Velocities) -> Tensor:

@@ -52,10 +52,10 @@ class VAEDecoder(VideoDecoder):
         return finish_in_this_thread(self.compute(call, progress))
 
     def compute(self, call: DecodeVideo | DecodeClip | EncodePart, progress: Progress) -> Any:
-        return self._clip(call, progress) if isinstance(call, DecodeClip) else super().compute(call, progress)
+        return self._decode_clip(call, progress) if isinstance(call, DecodeClip) else super().compute(call, progress)
 
     @torch.inference_mode()
-    def _clip(self, call: DecodeClip, progress: Progress) -> DecodedClip:
+    def _decode_clip(self, call: DecodeClip, progress: Progress) -> DecodedClip:
         """Decode one clip of a long video, and return two selections of its frames.
 
         The frames to show are uint8, and lack the first `call.repeated` frames, which overlap the previous clip.

@@ -17,11 +17,11 @@ from aiprod_components.architectures.ltx2.latents import Normalization, audio_gr
 from aiprod_components.architectures.ltx2.network import JointNetwork
 from aiprod_components.architectures.ltx2.state import (
     AUDIO_CHANNELS,
-    Drawn,
+    InitialTokens,
     JointState,
     PassInputs,
     Stream,
-    draw_start,
+    draw_initial_tokens,
     placeholder_video,
     start_audio,
     start_joint,
@@ -100,9 +100,9 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
             return choose_draft(self, bare_call, progress)
         return run_steps(self, call, progress)
 
-    def _draw_noise(self, call: Denoise | Refine) -> Drawn:
+    def _draw_noise(self, call: Denoise | Refine) -> InitialTokens:
         """Draw the noisy tokens that a call starts from."""
-        return draw_start(call, grid=self._family.grid, normalization=self._normalization)
+        return draw_initial_tokens(call, grid=self._family.grid, normalization=self._normalization)
 
     @torch.inference_mode()
     def start(self, call: Denoise | DenoiseAudio | Refine | PreparedSampling) -> JointState:
@@ -119,7 +119,7 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
 
     def kind(self, state: JointState) -> Hashable:
         loras = state.loras if self._family.options.compile else ()  # each set of rows would compile the blocks anew
-        lengths = state.positions.shape, state.sound.x.shape
+        lengths = state.positions.shape, state.audio_stream.x.shape
         return state.video, *lengths, state.is_audio_only, state.pinned is None, state.pinned_audio is None, loras
 
     @torch.inference_mode()
@@ -134,18 +134,18 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
     @torch.inference_mode()
     def finish(self, state: JointState) -> Latents | AudioLatents:
         """Return the latents. Raises NumericalError when numbers overflowed, which would show as a black video."""
-        wanted = (state.sound,) if state.is_audio_only else (state.pictures, state.sound)
+        wanted = (state.audio_stream,) if state.is_audio_only else (state.video_stream, state.audio_stream)
         if not all(stream.x.isfinite().all() for stream in wanted):
             raise NumericalError("the latents are not finite after the last step; lower guidance_scale or the scales of loras")
-        audio = audio_grid_of(self._normalization.denormalize(state.sound.x.cpu()), channels=AUDIO_CHANNELS)
+        audio = audio_grid_of(self._normalization.denormalize(state.audio_stream.x.cpu()), channels=AUDIO_CHANNELS)
         if state.is_audio_only:
             return AudioLatents(audio)
         _, *shape = self._family.grid.shape_of(state.video)
-        return Latents(grid_of(state.pictures.x, shape=(shape[0], shape[1], shape[2])).cpu(), audio, state.noise_state)
+        return Latents(grid_of(state.video_stream.x, shape=(shape[0], shape[1], shape[2])).cpu(), audio, state.noise_state)
 
     def predict_result(self, before: JointState, after: JointState) -> Latents | AudioLatents:
         assert after.predicted_clean is not None, "a step was taken"
-        return self.finish(replace(after, pictures=Stream(after.predicted_clean)))
+        return self.finish(replace(after, video_stream=Stream(after.predicted_clean)))
 
     def save_checkpoint(self, state: JointState) -> TensorTree:
         """Return a sampler checkpoint. It holds the block cache's inputs, not its results, which can take gigabytes."""

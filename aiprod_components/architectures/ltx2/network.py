@@ -199,9 +199,9 @@ class JointNetwork:
         if self._family.options.reference:
             return nullcontext()
         if rows[0].kind == "perturbed":
-            route = partial(shared.resuming, [row.request for row in rows])
+            route = partial(shared.skipping_shared, [row.request for row in rows])
         else:
-            route = partial(shared.keeping, {row.request: number for number, row in enumerate(rows) if row.kind == "conditional"})
+            route = partial(shared.saving_tokens, {row.request: number for number, row in enumerate(rows) if row.kind == "conditional"})
         return self._transformer.transformer_blocks.routed(route)
 
     @contextmanager

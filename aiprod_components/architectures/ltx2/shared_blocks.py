@@ -19,25 +19,25 @@ Block = Callable[..., Streams]  # a transformer block, which returns the video t
 class SharedBlocks:
     """Saves tokens during the conditional passes of one step, and hands them to its perturbed passes.
 
-    `starts` maps each request's id to the index of its first perturbed block.
-    `keeping` is for conditional passes, and `resuming` for perturbed passes. Both take the transformer's blocks, and yield
+    `first_perturbed` maps each request's id to the index of its first perturbed block.
+    `saving_tokens` is for conditional passes, and `skipping_shared` for perturbed passes. Both take the transformer's blocks, and yield
     a replacement for each block. The transformer's loop then calls the replacements (see `hf/routed_blocks.py`).
     """
 
-    def __init__(self, starts: Mapping[int, int]) -> None:
-        self._starts = starts
+    def __init__(self, first_perturbed: Mapping[int, int]) -> None:
+        self._first_perturbed = first_perturbed
         self._saved: dict[int, Streams] = {}
 
-    def keeping(self, rows: Mapping[int, int], blocks: Iterator[Block]) -> Iterator[Block]:
+    def saving_tokens(self, rows: Mapping[int, int], blocks: Iterator[Block]) -> Iterator[Block]:
         """Run all blocks, and save each request's tokens before its first perturbed block.
 
         `rows` maps each request's id to the row of its conditional pass in the batch.
         """
         for number, block in enumerate(blocks):
-            starting = {request: row for request, row in rows.items() if self._starts.get(request) == number}
-            yield partial(self._keep, starting, block)
+            starting = {request: row for request, row in rows.items() if self._first_perturbed.get(request) == number}
+            yield partial(self._save_and_run, starting, block)
 
-    def resuming(self, requests: Sequence[int], blocks: Iterator[Block]) -> Iterator[Block]:
+    def skipping_shared(self, requests: Sequence[int], blocks: Iterator[Block]) -> Iterator[Block]:
         """Skip the shared blocks for a batch of perturbed passes, which all start at one block."""
         if not all(request in self._saved for request in requests):  # without saved tokens to start from, run all blocks
             yield from blocks
@@ -46,9 +46,9 @@ class SharedBlocks:
         saved = tuple(torch.cat(stream) for stream in zip(*by_request, strict=True))  # one batch each of video and audio tokens
         for number, block in enumerate(blocks):
             # A skipped block just returns the saved tokens.
-            yield block if number >= self._starts[requests[0]] else lambda **_: saved
+            yield block if number >= self._first_perturbed[requests[0]] else lambda **_: saved
 
-    def _keep(self, rows: Mapping[int, int], block: Block, **kwargs: Any) -> Streams:
+    def _save_and_run(self, rows: Mapping[int, int], block: Block, **kwargs: Any) -> Streams:
         """Save the block's input tokens for the requests in `rows`, each as a batch of one row. Then run the block."""
         for request, row in rows.items():
             self._saved[request] = kwargs["hidden_states"][row, None], kwargs["audio_hidden_states"][row, None]

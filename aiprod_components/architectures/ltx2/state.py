@@ -1,7 +1,6 @@
 """Define the state of an LTX-2 request between two sampler steps, and build its initial state.
 
-Video and audio are sampled together. The state has the video in its field `pictures`, and the audio in `sound`.
-Sampler checkpoints use these two names as keys.
+Video and audio are sampled together, each as one `Stream` of the state.
 
 Noise is drawn exactly as in diffusers' pipelines, because tests compare the results bit for bit:
 
@@ -64,31 +63,31 @@ class Stream:
             return self._step_by_token(sampling, sigma, next_sigma, free=1 - pinned.strength, generator=generator)
         return self._step(sampling, sigma, next_sigma, generator=generator)
 
-    def _step(self, sampling: Sampling, sigma: Tensor, following: Tensor, *, generator: torch.Generator) -> Step:
-        """Start a sampler step from the noise level `sigma` to the noise level `following`."""
+    def _step(self, sampling: Sampling, sigma: Tensor, next_sigma: Tensor, *, generator: torch.Generator) -> Step:
+        """Start a sampler step between two noise levels."""
         return start_sampler(
             sampling.sampler,
             self.x,
             sigma=sigma,
-            next_sigma=following,
+            next_sigma=next_sigma,
             memory=self.memory,
             draw_noise=lambda: _draw(self.x.shape, generator, dtype=self.x.dtype).to(self.x.device),
         )
 
     def _step_by_token(
-        self, sampling: Sampling, sigma: Tensor, following: Tensor, *, free: Float[Tensor, "1 S 1"], generator: torch.Generator
+        self, sampling: Sampling, sigma: Tensor, next_sigma: Tensor, *, free: Float[Tensor, "1 S 1"], generator: torch.Generator
     ) -> Step:
         """Step each token from its own noise level, so that completely pinned ones get no fresh noise."""
         velocity = yield Query(self.x, sigma)
         token_velocity = torch.where(free > 0, velocity / free, 0.0)
-        return advance(self._step(sampling, sigma * free, following * free, generator=generator), velocity=lambda x, level: token_velocity)
+        return advance(self._step(sampling, sigma * free, next_sigma * free, generator=generator), velocity=lambda x, level: token_velocity)
 
 
 @dataclass(frozen=True)
 class JointState:
     """A request between two steps.
 
-    - `pictures`: the video's tokens, followed by any guide tokens.
+    - `video_stream`: the video's tokens, followed by any guide tokens.
     - `positions`: each token's start and end, in seconds and pixels.
     - `is_audio_only`: only the audio is wanted, so no pass lets it attend to the video.
     - `predicted_clean`: the clean video tokens that the last step predicted.
@@ -96,8 +95,8 @@ class JointState:
     - `pass_inputs`: the inputs of each cached pass. Unlike the results, they are small enough for a checkpoint.
     """
 
-    pictures: Stream
-    sound: Stream
+    video_stream: Stream
+    audio_stream: Stream
     done: int
     sampling: Sampling
     prompt_embeds: PromptEmbeds
@@ -139,17 +138,17 @@ class JointState:
 
 
 @dataclass(frozen=True)
-class Drawn:
+class InitialTokens:
     """The noisy tokens that a video starts from, in RAM, and the generator's state after them."""
 
-    pictures: Float[Tensor, "1 S C"]
-    sound: Float[Tensor, "1 L D"]
+    video_tokens: Float[Tensor, "1 S C"]
+    audio_tokens: Float[Tensor, "1 L D"]
     pinned: PinnedTokens | None
     pinned_audio: PinnedTokens | None
     noise_state: UInt8[Tensor, "N"]
 
 
-def draw_start(call: Denoise | Refine, *, grid: LatentGrid, normalization: Normalization) -> Drawn:
+def draw_initial_tokens(call: Denoise | Refine, *, grid: LatentGrid, normalization: Normalization) -> InitialTokens:
     """Mix a call's given latents with its first noise. `normalization` is the audio's."""
     draft = cast(Latents, call.latents) if isinstance(call, Refine) else None
     generator = _generator(call.sampling.seed, draft)
@@ -164,12 +163,12 @@ def draw_start(call: Denoise | Refine, *, grid: LatentGrid, normalization: Norma
         audio = (sigma * _draw(clean.shape, generator, dtype=clean.dtype) + (1 - sigma) * clean).float()
     if pinned_audio is not None:
         audio = pinned_audio.clean * pinned_audio.strength + audio * (1 - pinned_audio.strength)
-    return Drawn(x, audio, pinned, pinned_audio, generator.get_state())
+    return InitialTokens(x, audio, pinned, pinned_audio, generator.get_state())
 
 
 def start_joint(
     call: Denoise | Refine,
-    drawn: Drawn,
+    drawn: InitialTokens,
     *,
     grid: LatentGrid,
     positions: Float[Tensor, "1 3 S 2"],
@@ -179,8 +178,8 @@ def start_joint(
     device = positions.device
     coordinates = torch.cat([positions, *(guide_positions(guide, video=call.video, grid=grid).to(device) for guide in call.guides)], dim=2)
     return JointState(
-        pictures=Stream(drawn.pictures.to(device)),
-        sound=Stream(drawn.sound.to(device)),
+        video_stream=Stream(drawn.video_tokens.to(device)),
+        audio_stream=Stream(drawn.audio_tokens.to(device)),
         done=0,
         sampling=call.sampling,
         prompt_embeds=cast(PromptEmbeds, call.prompt_embeds).to(device),
@@ -213,8 +212,8 @@ def start_audio(
     audio = torch.randn((1, AUDIO_CHANNELS, grid.audio_tokens_of(call.video), AUDIO_BINS), generator=generator)
     images = torch.randn((1, tokens, grid.channels), generator=generator)
     return JointState(
-        pictures=Stream(images.to(positions.device)),
-        sound=Stream(audio_tokens_of(audio).to(positions.device)),
+        video_stream=Stream(images.to(positions.device)),
+        audio_stream=Stream(audio_tokens_of(audio).to(positions.device)),
         done=0,
         sampling=replace(call.sampling, audio_guidance=call.sampling.guidance),
         prompt_embeds=cast(PromptEmbeds, call.prompt_embeds).to(positions.device),

@@ -19,7 +19,7 @@ from aiprod_components.stages.guided_step import GuidedStep, RowPrediction, Stre
 class RunningStep(GuidedStep):
     """One request's sampler step in progress, for its video and audio streams.
 
-    `is_cached` turns the block cache on. `state.pictures` is the video stream, and `state.sound` is the audio stream.
+    `is_cached` turns the block cache on.
     """
 
     def __init__(self, state: JointState, *, is_cached: bool) -> None:
@@ -35,8 +35,8 @@ class RunningStep(GuidedStep):
         # stores these inputs, and a resumed request computes the results again.
         self._pass_inputs: dict[Pass, PassInputs] = dict(state.pass_inputs)
         self._generator = state.generator
-        self._video = start(state.pictures, state.pinned, sampling.guidance)
-        self._audio = start(state.sound, state.pinned_audio, sampling.audio_guidance)
+        self._video = start(state.video_stream, state.pinned, sampling.guidance)
+        self._audio = start(state.audio_stream, state.pinned_audio, sampling.audio_guidance)
         super().__init__((self._video, self._audio), sampling, state.done, state.block_cache, is_cached=is_cached)
 
     @property
@@ -62,8 +62,8 @@ class RunningStep(GuidedStep):
         x, sigma = self._video.query
         return replace(
             self._state,
-            pictures=self._video.result(),
-            sound=self._audio.result(),
+            video_stream=self._video.result(),
+            audio_stream=self._audio.result(),
             done=self._state.done + 1,
             noise_state=self._generator.get_state(),
             block_cache=self.block_cache,

@@ -40,20 +40,20 @@ class PreparedImage:
 
 
 @dataclass(frozen=True)
-class WholeImage:
+class UnresizedImage:
     """A compressed image for a call without antialiasing. The image still has to be resized to `height` x `width`.
 
     PyTorch does that resizing, and its rounding depends on the number of threads. So the resizing must happen in the
     stage's compute thread (in `run`), and not in a host thread (in `prepare`). It takes little time there.
     """
 
-    levels: Float[Tensor, "h w 3"]  # pixel values from 0 to 255
+    pixels: Float[Tensor, "h w 3"]  # values from 0 to 255
     height: int
     width: int
 
 
 # What `prepare` returns. `EncodeTail`, the call that encodes a clip's last frames, reads no file and is returned unchanged.
-_Prepared = PreparedImage | WholeImage | PreparedFrames | EncodeTail
+_Prepared = PreparedImage | UnresizedImage | PreparedFrames | EncodeTail
 _Call = EncodeImage | FramesCall | _Prepared
 
 
@@ -99,8 +99,8 @@ class LTX2VAEEncoder:
             case PreparedImage():
                 frames = rearrange(prepared.pixels, "t h w c -> 1 c t h w")
                 seen = cells_of(prepared.pixels)[0]
-            case WholeImage():
-                resized = _resize_and_crop(prepared.levels, height=prepared.height, width=prepared.width)
+            case UnresizedImage():
+                resized = _resize_and_crop(prepared.pixels, height=prepared.height, width=prepared.width)
                 frames = resized.to(self._device, self._vae.dtype)
                 seen = cells_of(to_bytes(resized * 0.5 + 0.5)[0])[0]
             case PreparedFrames():
@@ -112,11 +112,11 @@ class LTX2VAEEncoder:
         progress.advance(1, 1)
         return Latents(self._normalization.normalize(latents.float()).cpu(), picture=seen)
 
-    def _prepare_image(self, call: EncodeImage) -> PreparedImage | WholeImage:
+    def _prepare_image(self, call: EncodeImage) -> PreparedImage | UnresizedImage:
         aspect = Fraction(call.width, call.height) if call.antialias else None
         pixels = self._images.get((as_image(call.picture).digest, aspect), partial(self._compress, call))
         if not call.antialias:
-            return WholeImage(torch.from_numpy(np.ascontiguousarray(pixels)).float(), call.height, call.width)
+            return UnresizedImage(torch.from_numpy(np.ascontiguousarray(pixels)).float(), call.height, call.width)
         resized = Image.fromarray(pixels).resize((call.width, call.height), Image.Resampling.BILINEAR)
         return PreparedImage(torch.from_numpy(np.array(resized))[None])
 

@@ -119,12 +119,12 @@ def test_training_predicts_the_served_step_with_a_first_frame_and_a_reference(ar
     noisy = stage.finish(before).video
     levels = torch.full_like(noisy[:, :1], 0.75)
     levels[:, :, 0] = 0
-    audio = before.sound.x if family.makes_audio else None
+    audio = before.audio_stream.x if family.makes_audio else None
     network = hooks_of(family).network(family, Placement(CPU))
     velocity = network.predict(noisy, levels=levels, prompts=[prompt], video=VIDEO, reference=reference, noisy_audio=audio)
 
     moved = as_tokens(noisy - stage.finish(after).video)
     if audio is not None:
-        moved = torch.cat([moved, audio - after.sound.x], dim=1)
+        moved = torch.cat([moved, audio - after.audio_stream.x], dim=1)
     given = shape[2] * shape[3]
     assert_close(0.5 * velocity[:, given:], moved[:, given:], rtol=1e-4, atol=1e-4)  # float32, summed in another order

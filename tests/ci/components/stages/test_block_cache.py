@@ -49,7 +49,7 @@ def result_of(call: Denoise | DenoiseAudio | Refine, threshold: float) -> torch.
 
 
 def latents_of(state: FlowState) -> torch.Tensor:
-    return torch.cat([state.pictures.x.flatten(), state.sound.x.flatten()])
+    return torch.cat([state.video_stream.x.flatten(), state.audio_stream.x.flatten()])
 
 
 def skipped(before: FlowState, after: FlowState) -> set[str]:

@@ -153,7 +153,7 @@ def test_bfloat16_stays_near_float32_also_with_loras(denoiser: Denoiser):
     narrow = Denoiser(make_family("miniature", precision="bfloat16"), device=torch.device("cpu"))
     states = [denoiser.start(replace(some_call(scale=1.0), loras=own)) for own in ((DISTILLED,), (DISTILLED, CANNY))]
     for rounded, exact in zip(narrow.step(states), denoiser.step(states), strict=True):
-        apart = (rounded.pictures.velocity - exact.pictures.velocity).norm() / exact.pictures.velocity.norm()
+        apart = (rounded.video_stream.velocity - exact.video_stream.velocity).norm() / exact.video_stream.velocity.norm()
         assert 0 < apart < 4 * torch.finfo(torch.bfloat16).eps
 
 
@@ -164,7 +164,7 @@ def test_float8_stays_near_float32_and_keeps_a_small_lora(has_bfloat16, denoiser
 
     def velocity(stage, *loras):
         (state,) = stage.step([stage.start(replace(some_call(scale=1.0), loras=loras))])
-        return state.pictures.velocity
+        return state.video_stream.velocity
 
     plain = velocity(narrow)
     exact = velocity(denoiser)
@@ -184,10 +184,10 @@ def test_tokens_of_one_noise_level_are_modulated_together_as_in_the_reference(
     guide = Guide(Latents(frame[..., : guide_width // 16]), replace(VIDEO, num_frames=1, width=guide_width), 8, 0.5)
     free = replace(some_call(scale=1.0), guides=(guide,) if guide_width else ())
     pinned = replace(free, pins=(Pin(Latents(frame), 0, 0.9),))
-    assert (denoiser.start(pinned).group, reference.start(pinned).group) == (group, 1)
+    assert (denoiser.start(pinned).tokens_per_level, reference.start(pinned).tokens_per_level) == (group, 1)
     made, expected = (stage.step([stage.start(free), stage.start(pinned)]) for stage in (denoiser, reference))
     for own, plain in zip(made, expected, strict=True):
-        assert (own.pictures.velocity - plain.pictures.velocity).norm() < 1e-5 * plain.pictures.velocity.norm()
+        assert (own.video_stream.velocity - plain.video_stream.velocity).norm() < 1e-5 * plain.video_stream.velocity.norm()
 
 
 def test_results_of_another_precision_are_not_reused_and_an_unknown_one_is_refused():
@@ -204,7 +204,7 @@ def test_compiled_blocks_are_captured_whole_and_follow_each_request_s_loras(deno
     compiled = Denoiser(make_family("miniature", compile=True), device=torch.device("cpu"))
     states = [denoiser.start(replace(some_call(), loras=own)) for own in ((), (DISTILLED,))]
     for state in states:
-        torch.testing.assert_close(compiled.step([state])[0].pictures.x, denoiser.step([state])[0].pictures.x, rtol=1e-4, atol=1e-4)
+        torch.testing.assert_close(compiled.step([state])[0].video_stream.x, denoiser.step([state])[0].video_stream.x, rtol=1e-4, atol=1e-4)
     with pytest.raises(ValueError, match="if compiled the same LoRAs"):
         compiled.step(states)
 
@@ -220,7 +220,7 @@ def test_a_request_goes_on_from_its_kept_state_as_if_nothing_had_happened(sample
 def test_numbers_that_overflowed_are_an_error_and_no_video(denoiser: Denoiser):
     state = denoiser.start(some_call())
     with pytest.raises(NumericalError, match="lower guidance_scale"):
-        denoiser.finish(replace(state, pictures=replace(state.pictures, x=state.pictures.x / 0)))
+        denoiser.finish(replace(state, video_stream=replace(state.video_stream, x=state.video_stream.x / 0)))
 
 
 def test_a_call_s_loras_are_in_the_weights_while_it_runs_and_gone_after(tmp_path: Path):
@@ -254,7 +254,7 @@ def test_refinement_starts_from_the_latents_it_is_given():
     latents = torch.randn(SHAPE)
     call = Refine(some_prompt(5), Latents(latents), VIDEO, Sampling((0.02, 0.0), Guidance(), 1))
     state = refiner.start(call)
-    assert (state.pictures.x - 0.98 * latents).std() == pytest.approx(0.02, rel=0.1)
+    assert (state.video_stream.x - 0.98 * latents).std() == pytest.approx(0.02, rel=0.1)
     assert refiner.run(call, NoProgress()).video.shape == SHAPE
 
 
@@ -286,7 +286,7 @@ def test_a_preview_is_of_the_clean_latents_that_a_step_leads_to(denoiser: Denois
     pinned = torch.randn(1, 64, 1, 2, 3)
     steps = states_of(denoiser, some_call(pins=(Pin(Latents(pinned), 0, 0.75),)))
     for before, after in steps:
-        old, new = before.pictures, after.pictures
+        old, new = before.video_stream, after.video_stream
         level, next_level = old.levels(before.done), new.levels(after.done)
         velocity = (new.x - old.x) / (next_level - level)
         frames = denoiser.preview(before, after)
@@ -306,7 +306,7 @@ def test_no_sampler_s_own_noise_is_in_a_preview(sampler: str, denoiser: Denoiser
     # Coming nearer: two steps before the end hardly anything is missing, where the latents are still a fifth noise.
     away = (middle.float() - last.float()).square().mean()
     assert away < (first.float() - last.float()).square().mean() / 2
-    assert away < (shown(denoiser, steps[7][1].pictures.x).float() - last.float()).square().mean() / 2
+    assert away < (shown(denoiser, steps[7][1].video_stream.x).float() - last.float()).square().mean() / 2
 
 
 def test_a_pinned_frame_is_in_every_preview(denoiser: Denoiser):
@@ -321,8 +321,8 @@ def test_a_preview_of_a_long_clip_shows_nine_frames_of_it_from_the_first_to_the_
     call = replace(some_call(scale=1.0), video=video, sampling=Sampling((1.0, 0.0), Guidance(), 1))
     ((before, after),) = states_of(denoiser, call)
     frames = denoiser.preview(before, after)
-    assert after.pictures.x.shape[2] == 25 and PREVIEW_FRAMES == 9
-    assert frames is not None and torch.equal(frames, shown(denoiser, after.pictures.x[:, :, ::3]))
+    assert after.video_stream.x.shape[2] == 25 and PREVIEW_FRAMES == 9
+    assert frames is not None and torch.equal(frames, shown(denoiser, after.video_stream.x[:, :, ::3]))
 
 
 def test_a_family_without_a_preview_shows_none():

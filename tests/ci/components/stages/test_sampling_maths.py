@@ -114,14 +114,14 @@ def plain_loop(x, guidance, *, sampler="euler", lag=1.0):
 @pytest.mark.parametrize("model", LAGS)
 def test_video_and_audio_follow_a_plain_loop_each_with_its_own_guidance(model, sampler, stages):
     first, *_, last = states_of(Denoise(PROMPT, VIDEO, replace(GUIDED, sampler=sampler)), stages[model])
-    assert_close(last.pictures.x, plain_loop(first.pictures.x, OF_VIDEO, sampler=sampler), **ROUNDING)
-    assert_close(last.sound.x, plain_loop(first.sound.x, OF_AUDIO, sampler=sampler, lag=LAGS[model]), **ROUNDING)
+    assert_close(last.video_stream.x, plain_loop(first.video_stream.x, OF_VIDEO, sampler=sampler), **ROUNDING)
+    assert_close(last.audio_stream.x, plain_loop(first.audio_stream.x, OF_AUDIO, sampler=sampler, lag=LAGS[model]), **ROUNDING)
 
 
 @pytest.mark.parametrize("model", LAGS)
 def test_audio_without_video_has_the_requests_main_guidance(model, stages):
     first, *_, last = states_of(DenoiseAudio(PROMPT, VIDEO, replace(PLAIN, guidance=OF_VIDEO)), stages[model])
-    assert_close(last.sound.x, plain_loop(first.sound.x, OF_VIDEO, lag=LAGS[model]), **ROUNDING)
+    assert_close(last.audio_stream.x, plain_loop(first.audio_stream.x, OF_VIDEO, lag=LAGS[model]), **ROUNDING)
 
 
 @pytest.mark.parametrize("model", LAGS)
@@ -129,7 +129,7 @@ def test_ancestral_noise_is_independent_between_steps_streams_and_seeds(model, s
     drawn = []
     for seed in (1, 2):
         states = states_of(Denoise(PROMPT, VIDEO, replace(PLAIN, seed=seed, sampler="euler_ancestral")), stages[model])
-        for stream, lag in (("pictures", 1.0), ("sound", LAGS[model])):
+        for stream, lag in (("video_stream", 1.0), ("audio_stream", LAGS[model])):
             path = [(getattr(state, stream).x, lagged(state.sigma, lag)) for state in states[:-1]]
             drawn.append(path[0][0])
             for (x, sigma), (after, next_sigma) in pairwise(path):
@@ -145,8 +145,8 @@ def test_ancestral_noise_is_independent_between_steps_streams_and_seeds(model, s
 def test_a_pinned_frame_does_not_change_the_guidance_of_the_others(stages):
     pin = Pin(Latents(5 * noise(1, 8, 1, 6, 6, seed=0)), frame=0, strength=1.0)
     first, *_, last = states_of(Denoise(PROMPT, VIDEO, GUIDED, (pin,)), stages["aiprod"])
-    assert torch.equal(last.pictures.x[:, :, :1], pin.latents.video)
-    assert_close(last.pictures.x[:, :, 1:], plain_loop(first.pictures.x[:, :, 1:], OF_VIDEO), **ROUNDING)
+    assert torch.equal(last.video_stream.x[:, :, :1], pin.latents.video)
+    assert_close(last.video_stream.x[:, :, 1:], plain_loop(first.video_stream.x[:, :, 1:], OF_VIDEO), **ROUNDING)
 
 
 def test_a_refiner_starts_from_its_draft_and_a_part_of_a_weak_pin_at_their_levels(stages, asked):
@@ -161,14 +161,14 @@ def test_a_refiner_starts_from_its_draft_and_a_part_of_a_weak_pin_at_their_level
 
 def test_a_refiner_does_not_repeat_the_noise_of_its_draft(stages):
     calls = (Denoise(PROMPT, VIDEO, PLAIN), Refine(PROMPT, Latents(torch.zeros(1, 8, 9, 6, 6)), VIDEO, PLAIN))
-    first, second = (stages["aiprod"][call.stage].start(call).pictures.x for call in calls)
+    first, second = (stages["aiprod"][call.stage].start(call).video_stream.x for call in calls)
     assert is_standard_normal((first - second) / 2**0.5)
 
 
 def test_a_part_of_given_audio_stays_at_its_place(stages):
     given = noise(1, 8, 10, 1, seed=0)
     call = Denoise(PROMPT, VIDEO, GUIDED, audio_pins=(AudioPin(AudioLatents(given), at=3, part=(5, 9)),))
-    assert torch.equal(states_of(call, stages["aiprod"])[-1].sound.x[:, :, 3:7], given[:, :, 5:9])
+    assert torch.equal(states_of(call, stages["aiprod"])[-1].audio_stream.x[:, :, 3:7], given[:, :, 5:9])
 
 
 def test_a_weak_keyframe_stands_at_its_time_with_its_share_of_each_steps_noise(stages, asked):

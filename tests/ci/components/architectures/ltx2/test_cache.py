@@ -140,7 +140,9 @@ def test_members_of_a_batch_join_and_leave_with_their_own_memory(cached: Cached)
 def near(one: JointState, other: JointState) -> bool:
     """But for the last bits, which are others in a batch of another size."""
     assert one.done == other.done
-    return torch.allclose(one.pictures.x, other.pictures.x, atol=1e-4) and torch.allclose(one.sound.x, other.sound.x, atol=1e-4)
+    return torch.allclose(one.video_stream.x, other.video_stream.x, atol=1e-4) and torch.allclose(
+        one.audio_stream.x, other.audio_stream.x, atol=1e-4
+    )
 
 
 def own_memory(state: JointState) -> bool:
@@ -154,7 +156,7 @@ def test_a_step_leaves_its_state_as_it_was(cached: Cached):
     here = cached(SOME)
     (state,) = here.step(here.start())
     (once,), (again,) = here.step(state), here.step(state)
-    assert torch.equal(once.pictures.x, again.pictures.x) and torch.equal(once.sound.x, again.sound.x)
+    assert torch.equal(once.video_stream.x, again.video_stream.x) and torch.equal(once.audio_stream.x, again.audio_stream.x)
 
 
 @pytest.mark.parametrize("last", [3, 99])
@@ -176,9 +178,9 @@ def test_a_state_without_its_memory_goes_on_cold(cached: Cached):
     (state,) = here.step(here.start())
     arrived = replace(state, block_cache={})
     ((restored,), (residuals,)) = cached(ALL).step(arrived), plain.step(arrived)
-    assert torch.equal(restored.pictures.x, residuals.pictures.x) and torch.equal(restored.sound.x, residuals.sound.x)
+    assert torch.equal(restored.video_stream.x, residuals.video_stream.x) and torch.equal(restored.audio_stream.x, residuals.audio_stream.x)
     (warm,) = here.step(state)
-    assert not torch.equal(warm.pictures.x, residuals.pictures.x)
+    assert not torch.equal(warm.video_stream.x, residuals.video_stream.x)
 
 
 # The course of a batch

@@ -81,8 +81,8 @@ def test_an_image_is_held_by_a_sampler_that_draws_noise(desk: Desks) -> None:
     tokens, held = 2 * 2, cast(PinnedTokens, state.pinned)
     while state.done < state.total:
         (state,) = stage.step([state])
-        assert torch.allclose(state.pictures.x[:, :tokens], held.clean[:, :tokens], atol=1e-6)
-        assert state.done == state.total or state.pictures.x[:, tokens:].std() > 0.1
+        assert torch.allclose(state.video_stream.x[:, :tokens], held.clean[:, :tokens], atol=1e-6)
+        assert state.done == state.total or state.video_stream.x[:, tokens:].std() > 0.1
 
 
 def started(here: Desk, request: VideoRequest) -> tuple[LTX2FlowStage, JointState]:
@@ -101,9 +101,9 @@ def test_requests_of_one_batch_that_leave_out_other_blocks_come_out_as_alone(des
     alone = [stage.step([state])[0] for state in (one, other)]
     for beside, apart in zip(together, alone, strict=True):
         # A batch of another size is summed in another order, and each processor has its own: some last places of the largest terms.
-        last_place = torch.finfo(apart.pictures.x.dtype).eps * apart.pictures.x.abs().max().item()
-        assert torch.allclose(beside.pictures.x, apart.pictures.x, rtol=0, atol=100 * last_place)
-    assert not torch.allclose(alone[0].pictures.x, alone[1].pictures.x, atol=0.1), "or this says nothing"
+        last_place = torch.finfo(apart.video_stream.x.dtype).eps * apart.video_stream.x.abs().max().item()
+        assert torch.allclose(beside.video_stream.x, apart.video_stream.x, rtol=0, atol=100 * last_place)
+    assert not torch.allclose(alone[0].video_stream.x, alone[1].video_stream.x, atol=0.1), "or this says nothing"
 
 
 @pytest.mark.parametrize("frame_rate", [24.0, 60.0])

@@ -153,6 +153,6 @@ def test_audios_of_one_length_go_together_and_others_do_not(desk: Callable[..., 
 
     alone = stage.step([begun()])[0]
     together = stage.step([begun(), begun(seed=6)])[0]
-    assert torch.allclose(together.sound.x, alone.sound.x, atol=1e-3)
+    assert torch.allclose(together.audio_stream.x, alone.audio_stream.x, atol=1e-3)
     with pytest.raises(ValueError, match="one video shape"):
         stage.step([begun(), begun(num_frames=13)])

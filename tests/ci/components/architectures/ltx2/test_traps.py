@@ -94,7 +94,7 @@ def test_stage_2_draws_on_where_stage_1_stopped(desk: Desks) -> None:
     assert doubled.noise_state is not None
     handed_on = flow(here, "refiner").start(call)
     anew = flow(here, "refiner").start(replace(call, latents=replace(doubled, noise_state=None)))
-    assert not torch.equal(handed_on.pictures.x, anew.pictures.x) and not torch.equal(handed_on.sound.x, anew.sound.x)
+    assert not torch.equal(handed_on.video_stream.x, anew.video_stream.x) and not torch.equal(handed_on.audio_stream.x, anew.audio_stream.x)
 
 
 def refinement(here: Desk, results: dict[str, Any]) -> Refine:

@@ -209,7 +209,7 @@ def test_requests_with_different_loras_share_a_step_and_get_what_each_gets_alone
     pin = Pin(Latents(torch.ones(1, here.family.grid.channels, 1, 2, 2)), 0, 1.0)  # gives each token a noise level of its own
     loras = [(LoraUse("one", 1.0),), (), (LoraUse("other.1", 1.0), LoraUse("one", 0.3)), (LoraUse("huge", 1.0),)]
     states = [here.stage.start(replace(here.call(steps=2), loras=own, pins=(pin,))) for own in loras]
-    *together, overflowed = [(state.pictures.x, state.sound.x) for state in here.step(*states)]
-    alone = [(state.pictures.x, state.sound.x) for each in states[:-1] for state in here.step(each)]
+    *together, overflowed = [(state.video_stream.x, state.audio_stream.x) for state in here.step(*states)]
+    alone = [(state.video_stream.x, state.audio_stream.x) for each in states[:-1] for state in here.step(each)]
     torch.testing.assert_close(together, alone, rtol=1e-4, atol=1e-4)  # float32, summed in another order
     assert not torch.allclose(alone[0][0], alone[1][0], atol=0.01) and not overflowed[0].isfinite().all()
