@@ -1,10 +1,8 @@
 """Describe how each supported transformer class is built, in a `TransformerLayout`.
 
-Step skipping, batching and sequence parallelism need this description. It uses three terms:
+Step skipping, batching and sequence parallelism need this description. It uses two terms:
 
 - A "block list" is an `nn.ModuleList` of transformer blocks, given by its attribute name.
-- A "stream" is one of the token tensors that a block returns: the video tokens (in an image model, the image tokens),
-  and in some models the prompt tokens.
 - A "skipped pass" is a forward pass that reuses an earlier result instead of running the blocks.
 """
 
@@ -27,10 +25,10 @@ BATCHED_ARGUMENTS = (
 class TransformerLayout:
     """The structure of one transformer class.
 
-    - `blocks`: the main block lists, in order. All return the same streams. With the option `cache`, these blocks are
-      skipped when their output would change little (see `stages/block_cache.py`).
-    - `stream`: the index of the video tokens among these streams.
-    - `has_text`: whether the prompt tokens are one of these streams.
+    - `blocks`: the main block lists, in order. With the option `cache`, these blocks are skipped
+      when their output would change little (see `stages/block_cache.py`).
+    - `video_index`: the index of the video tokens (in an image model, the image tokens) in what a main block returns.
+    - `returns_prompt`: whether a main block returns the prompt tokens too.
     - `early_blocks`: a block list that runs before `blocks`, while image and prompt tokens are still separate. It is
       left out only when the whole pass is skipped.
     - `text_first`: whether the prompt tokens come first when image and prompt tokens are joined after `early_blocks`.
@@ -43,8 +41,8 @@ class TransformerLayout:
     """
 
     blocks: tuple[str, ...] = ("transformer_blocks",)
-    stream: int = 0
-    has_text: bool = False
+    video_index: int = 0
+    returns_prompt: bool = False
     early_blocks: str | None = None
     text_first: bool = False
     text_blocks: str | None = None
@@ -59,17 +57,17 @@ TRANSFORMER_LAYOUTS = {
     "WanTransformer3DModel": WAN,
     "WanVACETransformer3DModel": replace(WAN, control_blocks="vace_blocks"),
     "SkyReelsV2Transformer3DModel": WAN,
-    "HunyuanVideo15Transformer3DModel": TransformerLayout(has_text=True),
+    "HunyuanVideo15Transformer3DModel": TransformerLayout(returns_prompt=True),
     "LTXVideoTransformer3DModel": TransformerLayout(can_batch=True, batches_guidance=True),
-    "CogVideoXTransformer3DModel": TransformerLayout(has_text=True, can_batch=True, batches_guidance=True),
-    "MochiTransformer3DModel": TransformerLayout(has_text=True, can_batch=True, batches_guidance=True),
+    "CogVideoXTransformer3DModel": TransformerLayout(returns_prompt=True, can_batch=True, batches_guidance=True),
+    "MochiTransformer3DModel": TransformerLayout(returns_prompt=True, can_batch=True, batches_guidance=True),
     "Kandinsky5Transformer3DModel": TransformerLayout(("visual_transformer_blocks",), text_blocks="text_transformer_blocks"),
-    "QwenImageTransformer2DModel": TransformerLayout(stream=1, has_text=True),
+    "QwenImageTransformer2DModel": TransformerLayout(video_index=1, returns_prompt=True),
     "ZImageTransformer2DModel": TransformerLayout(
         ("layers",), early_blocks="noise_refiner", text_blocks="context_refiner", batches_guidance=True
     ),
     "FluxTransformer2DModel": TransformerLayout(
-        ("transformer_blocks", "single_transformer_blocks"), stream=1, has_text=True, can_batch=True
+        ("transformer_blocks", "single_transformer_blocks"), video_index=1, returns_prompt=True, can_batch=True
     ),
     "Flux2Transformer2DModel": TransformerLayout(("single_transformer_blocks",), early_blocks="transformer_blocks", text_first=True),
 }

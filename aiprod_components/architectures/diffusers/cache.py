@@ -41,10 +41,10 @@ def running_blocks(runner: BlockRunner, transformer: Any, layout: TransformerLay
         return [getattr(transformer, name) for name in names if name]
 
     early = _EarlyTokens(text_first=layout.text_first)
-    # The tokens that a block returns, in order. `layout.stream` is the index of the video tokens (or image tokens).
-    if not layout.has_text:
+    # The tokens that a block returns, in order.
+    if not layout.returns_prompt:
         returns = [VIDEO_ARGUMENT]
-    elif layout.stream == 0:
+    elif layout.video_index == 0:
         returns = [VIDEO_ARGUMENT, PROMPT_ARGUMENT]
     else:
         returns = [PROMPT_ARGUMENT, VIDEO_ARGUMENT]

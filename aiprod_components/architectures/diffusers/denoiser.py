@@ -11,7 +11,7 @@ from torch import Tensor
 
 from aiprod_components.architectures.diffusers.family import DiffusersFamily
 from aiprod_components.architectures.diffusers.loop import LoopState, Predict, passes_of, skip_to_end, take_step
-from aiprod_components.architectures.diffusers.network import PassRequest, Predicted, Transformers
+from aiprod_components.architectures.diffusers.network import PassRequest, PassResult, Transformers
 from aiprod_components.architectures.diffusers.parts import outline_parts
 from aiprod_components.architectures.diffusers.pipeline import PartialPipeline
 from aiprod_components.architectures.hf.preview import ColourMap, as_grid, fit_colour_map, load_colour_map, normalize
@@ -48,7 +48,7 @@ class _SteppingTransformers(Transformers):
 
     def without_step_inputs(self, state: LoopState) -> LoopState:
         """Return the state without the large tensors that only the next step reads: the results cached for step skipping."""
-        return replace(state, cached={}) if state.cached else state
+        return replace(state, block_cache={}) if state.block_cache else state
 
 
 class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
@@ -92,7 +92,7 @@ class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
 
     def start(self, call: Sample | PreparedSampling) -> LoopState:
         prepared = PreparedSampling.of(call)
-        return replace(self._start(prepared.call), drawn=prepared.initial_noise)
+        return replace(self._start(prepared.call), predrawn_noise=prepared.initial_noise)
 
     def _start(self, call: Sample) -> LoopState:
         state = LoopState(call, end=call.num_inference_steps, guidance=self._pipeline.guidance_by_step(call))
@@ -114,7 +114,7 @@ class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
         divides_passes = self._ranks is not None and self._transformers.parallelism.divides_passes(self._ranks.count)
         return _take_steps(self._pipeline, states, self._predict, divides_passes=divides_passes)
 
-    def _predict(self, passes: list[PassRequest]) -> list[Predicted]:
+    def _predict(self, passes: list[PassRequest]) -> list[PassResult]:
         return self._call_ranks("predict", passes) if passes else []
 
     def finish(self, state: LoopState) -> TensorTree:
@@ -146,7 +146,7 @@ class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
         ]
         predicted = self._predict(passes)
         cached = {pass_key: each.residuals for pass_key, each in zip(asked, predicted, strict=True) if each.residuals is not None}
-        return replace(state, **values, cached=cached, pass_inputs=asked)
+        return replace(state, **values, block_cache=cached, pass_inputs=asked)
 
     def preview(self, before: LoopState, after: LoopState) -> UInt8[Tensor, "T h w 3"] | None:
         if self._tiny_decoder is not None and after.predicted_clean is not None:
@@ -156,7 +156,7 @@ class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
         if self._colour_map is None or after.predicted_clean is None:
             return None
         _, *shape = self._family.grid.shape_of(after.call.video)
-        order = self._family.kind.latents
+        order = self._family.kind.latent_layout
         channels = self._colour_map.channels
         grid = as_grid(after.predicted_clean, order=order, channels=channels, shape=(shape[0], shape[1], shape[2]))
         return self._colour_map.frames(grid[:, :, after.call.references :])
@@ -193,7 +193,7 @@ def _predict_together(asked: Mapping[int, list[PassRequest]], predict: Predict) 
     return answers
 
 
-def _hand_out(predicted: Iterator[Predicted], passes: list[PassRequest]) -> list[Predicted]:
+def _hand_out(predicted: Iterator[PassResult], passes: list[PassRequest]) -> list[PassResult]:
     return [next(predicted) for _ in passes]
 
 

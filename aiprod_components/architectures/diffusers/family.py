@@ -132,8 +132,8 @@ class DiffusersFamily(FolderFamily):
             for stage, name in STAGE_TRANSFORMERS.items()
             if not self.is_quantized(name) and (self.options.split or name == TRANSFORMER)
         ]
-        encoder = {} if self.is_quantized("text_encoder") else {"text_encoder": self.kind.in_float8[0]}
-        return encoder | dict.fromkeys(wide, self.kind.in_float8[1])
+        encoder = {} if self.is_quantized("text_encoder") else {"text_encoder": self.kind.float8_fractions[0]}
+        return encoder | dict.fromkeys(wide, self.kind.float8_fractions[1])
 
     @property
     def offload_fractions(self) -> Mapping[str, float]:
@@ -159,7 +159,7 @@ class DiffusersFamily(FolderFamily):
     def _absent(self) -> Iterator[str]:
         kind = self.kind
         yield from ("image", "first_frame_model") if kind.image_pipeline is None else ("image_strength",)
-        yield from (name for name in RARE_FIELDS if name not in kind.takes)
+        yield from (name for name in RARE_FIELDS if name not in kind.accepted_fields)
         yield from ("reference_videos", "reference_sounds")
         lacks = {
             "negative_prompt": kind.guidance != "prompts",
@@ -171,7 +171,7 @@ class DiffusersFamily(FolderFamily):
 
     @property
     def required_fields(self) -> frozenset[str]:
-        return frozenset(self.kind.needs)
+        return frozenset(self.kind.required_fields)
 
     @property
     def has_token_levels(self) -> bool:
@@ -250,7 +250,7 @@ class DiffusersFamily(FolderFamily):
 
     @property
     def takes_true_cfg_scale(self) -> bool:
-        return self.kind.scale == "true_cfg_scale"
+        return self.kind.scale_argument == "true_cfg_scale"
 
     @property
     def tiny_decoder_format(self) -> TinyLatents | None:
@@ -262,20 +262,20 @@ class DiffusersFamily(FolderFamily):
 
     def published_settings(self, pixels: float) -> Mapping[str, Any]:
         shift = self.kind.shift_at(pixels, own=self.own_shift)
-        return {**self.kind.settings, **({} if shift is None else {"flow_shift": shift})}
+        return {**self.kind.request_defaults, **({} if shift is None else {"flow_shift": shift})}
 
     def lora_settings(self, lora: LoraFile, *, is_guided: bool = False) -> Mapping[str, Any]:
         """Add the few steps that a LoRA's name promises, unless the request wants guidance: people add such LoRAs to long runs, too."""
         if lora.few_steps is None or is_guided:
             return lora.settings
-        schedule = {"sampler": "euler", "flow_shift": FEW_STEPS_SHIFT} if "sampler" in self.kind.takes else {}
+        schedule = {"sampler": "euler", "flow_shift": FEW_STEPS_SHIFT} if "sampler" in self.kind.accepted_fields else {}
         guidance = {} if self.embeds_guidance else {"guidance_scale": 1.0}
         return {"num_inference_steps": lora.few_steps, **guidance, **schedule, **lora.settings}
 
     @cached_property
     def text_window(self) -> tuple[str, int] | None:
         tokenizer = self.part(self.kind.tokenizer)
-        return (str(tokenizer), self.kind.call["max_sequence_length"]) if has_readable_tokenizer(tokenizer) else None
+        return (str(tokenizer), self.kind.call_defaults["max_sequence_length"]) if has_readable_tokenizer(tokenizer) else None
 
     @property
     def template_tokens(self) -> int:
@@ -333,7 +333,7 @@ class DiffusersFamily(FolderFamily):
     def outline(self, name: str) -> "nn.Module":
         network = super().outline(name)
         if (layers := self.extension_of(name)) is not None:
-            layers.outline(network, self._stored_names(name))
+            layers.add_to_outline(network, self._stored_names(name))
         return network
 
     def _stored_names(self, name: str) -> Collection[str] | None:
@@ -349,7 +349,7 @@ class DiffusersFamily(FolderFamily):
         return described._replace(shapes=described.shapes and self._with_added_names(described.shapes))
 
     def _with_added_names(self, shapes: Shapes) -> Shapes:
-        return shapes if self.sparse is None else self.sparse.select(shapes)
+        return shapes if self.sparse is None else self.sparse.tensors_to_load(shapes)
 
     def dtype_of(self, name: str) -> "torch.dtype":
         """Return the dtype in which a part computes."""
@@ -490,7 +490,7 @@ def describe_model(
     options: DiffusersOptions = DEFAULT_OPTIONS,
 ) -> DiffusersFamily:
     """Describe a model of a kind. Without a folder requests can be planned, but not run."""
-    call = {**kind.call, **kind.settings}
+    call = {**kind.call_defaults, **kind.request_defaults}
     video = VideoShape(call.get("num_frames", 1), call["height"], call["width"], kind.frame_rate)
     return DiffusersFamily(
         name=name,
@@ -509,7 +509,7 @@ def describe_model(
         ),
         sampling=SamplingDefaults(
             num_inference_steps=call["num_inference_steps"],
-            guidance=Guidance(scale=call.get(kind.scale, 1.0) + 1 - kind.unguided),
+            guidance=Guidance(scale=call.get(kind.scale_argument, 1.0) + 1 - kind.unguided_scale),
             negative_prompt=call.get("negative_prompt", ""),
         ),
         video=video,

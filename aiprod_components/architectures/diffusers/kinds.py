@@ -31,7 +31,7 @@ class Pipeline:
 
     name: str
     lora_loader: str | None
-    call: Values  # default arguments, by name
+    call_defaults: Values
     # The max number of tokens that the pipeline's chat template puts before the prompt. They count towards `max_sequence_length`.
     template_tokens: int = 0
 
@@ -47,32 +47,32 @@ class ModelKind:
     max_pixels: int  # per frame, from the largest size that the model is published for
     # The size of the weights in FP8, as a fraction of their size in BF16: (text encoders, transformers).
     # It can exceed 0.5, because some layers are not quantized.
-    in_float8: tuple[float, float]
+    float8_fractions: tuple[float, float]
     max_frames: int = 1
     min_frames: int = 1
     min_steps: int = 1
     frame_rate: float = 24.0  # the frame rate of the videos that the model was trained on
-    source: str = "the defaults of its pipeline in diffusers"  # says in words where the model's default settings come from
-    defaults: Values = field(default_factory=dict[str, Any])  # overrides of the pipeline's default arguments
-    settings: Values = field(default_factory=dict[str, Any])  # defaults of request fields that are not arguments of the pipeline
+    defaults_source: str = "the defaults of its pipeline in diffusers"  # says in words where the model's default settings come from
+    call_overrides: Values = field(default_factory=dict[str, Any])  # overrides of the pipeline's default arguments
+    request_defaults: Values = field(default_factory=dict[str, Any])  # defaults of request fields that are not arguments of the pipeline
     # Three flow shifts: (published for 480p, published for 720p, written by diffusers' conversion script).
     # If the folder's scheduler config has the script's value, the published shift for the video's size is used instead.
     # Any other value in the config is kept.
-    shifts: tuple[float, float, float] | None = None
+    flow_shifts: tuple[float, float, float] | None = None
     # Config values that distinguish this row from others of its class: keys of model_index.json, or PART.KEY for a part's config.
     config_values: Values = field(default_factory=dict[str, Any])
     has_float32_vae: bool = False  # whether the VAE computes in float32 whatever the precision
     image_pipeline: Pipeline | None = None  # the image-to-video pipeline; the folder's own class if the model needs an image
-    takes: tuple[str, ...] = ()  # which of `RARE_FIELDS` it accepts
-    needs: tuple[str, ...] = ()  # request fields that it requires
+    accepted_fields: tuple[str, ...] = ()  # which of `RARE_FIELDS` it accepts
+    required_fields: tuple[str, ...] = ()  # request fields that it requires
     class_name: str | None = None  # in model_index.json, where that is not the pipeline's
-    text: Pipeline | None = None  # encodes prompts, where the folder's own class needs an image or more packages for it
+    prompt_pipeline: Pipeline | None = None  # encodes prompts, where the folder's own class needs an image or more packages for it
     guidance: GuidanceMode = "prompts"
-    scale: str = "guidance_scale"  # the argument for the scale of guidance
-    unguided: float = 1.0  # the value of that argument which turns guidance off
+    scale_argument: str = "guidance_scale"  # the argument for the scale of guidance
+    unguided_scale: float = 1.0  # the value of that argument which turns guidance off
     tokenizer: str = "tokenizer"  # the part that reads the longest prompts
     is_flow: bool = True  # whether its noise levels fall from 1 to 0, as in flow matching
-    latents: str = "b c t h w"  # the order of dimensions in the denoising loop, where latents are neither images nor tokens
+    latent_layout: str = "b c t h w"  # the order of dimensions in the denoising loop, where latents are neither images nor tokens
     sparse: SparseConfig | None = None  # the attention that it is published with; a config's `sla_topk` replaces the sparsity
 
     def fits(self, folder: Path, index: Config) -> bool:
@@ -83,12 +83,12 @@ class ModelKind:
 
     def shift_at(self, pixels: float, *, own: float | None) -> float | None:
         """Return the published shift for frames of this size, or None where the folder's `own` counts."""
-        return self.shifts[pixels > MAX_480P_PIXELS] if self.shifts is not None and own == self.shifts[2] else None
+        return self.flow_shifts[pixels > MAX_480P_PIXELS] if self.flow_shifts is not None and own == self.flow_shifts[2] else None
 
     @property
-    def call(self) -> Values:
-        """The defaults of requests."""
-        return {**self.pipeline.call, **self.defaults}
+    def call_defaults(self) -> Values:
+        """The pipeline's default arguments, with this model's overrides."""
+        return {**self.pipeline.call_defaults, **self.call_overrides}
 
 
 def _call(steps: int, *, tokens: int = 512, **more: float) -> Values:
@@ -101,7 +101,7 @@ WAN_VACE = replace(WAN, name="WanVACEPipeline")
 HUNYUAN = Pipeline("HunyuanVideo15Pipeline", None, {"num_inference_steps": 50, "num_frames": 121})  # its folder's guider has the scale
 HUNYUAN_IMAGE = replace(HUNYUAN, name="HunyuanVideo15ImageToVideoPipeline")
 SKYREELS = Pipeline("SkyReelsV2Pipeline", "SkyReelsV2LoraLoaderMixin", _call(50, guidance_scale=6.0, height=544, width=960, num_frames=97))
-SKYREELS_IMAGE = replace(SKYREELS, name="SkyReelsV2ImageToVideoPipeline", call={**SKYREELS.call, "guidance_scale": 5.0})
+SKYREELS_IMAGE = replace(SKYREELS, name="SkyReelsV2ImageToVideoPipeline", call_defaults={**SKYREELS.call_defaults, "guidance_scale": 5.0})
 COGVIDEOX = Pipeline("CogVideoXPipeline", "CogVideoXLoraLoaderMixin", _call(50, tokens=226, guidance_scale=6))
 COGVIDEOX_IMAGE = replace(COGVIDEOX, name="CogVideoXImageToVideoPipeline")
 KANDINSKY = Pipeline(
@@ -145,12 +145,12 @@ WAN_21 = ModelKind(
     grid=LatentGrid(time=4, space=16, channels=64),
     frame_rate=16.0,
     max_pixels=1280 * 720,
-    in_float8=(0.68, 0.51),
+    float8_fractions=(0.68, 0.51),
     max_frames=81,
-    source=EXAMPLE,
-    settings={"negative_prompt": WAN_NEGATIVE},
-    shifts=(3.0, 5.0, 3.0),
-    takes=WAN_FIELDS,
+    defaults_source=EXAMPLE,
+    request_defaults={"negative_prompt": WAN_NEGATIVE},
+    flow_shifts=(3.0, 5.0, 3.0),
+    accepted_fields=WAN_FIELDS,
     has_float32_vae=True,
 )
 WAN_5B = replace(
@@ -160,36 +160,36 @@ WAN_5B = replace(
     frame_rate=24.0,
     max_pixels=1280 * 704,
     max_frames=121,
-    source=WAN_CONFIGS,
-    defaults={"height": 704, "width": 1280, "num_frames": 121},
-    shifts=(5.0, 5.0, 3.0),
+    defaults_source=WAN_CONFIGS,
+    call_overrides={"height": 704, "width": 1280, "num_frames": 121},
+    flow_shifts=(5.0, 5.0, 3.0),
     config_values={"expand_timesteps": True},
     image_pipeline=WAN_IMAGE,
 )
 # Distilled with DMD: three steps without guidance, each of which begins with fresh noise.
 FAST_WAN: Values = {
     "class_name": "WanDMDPipeline",
-    "source": "fastvideo/configs/pipelines/wan.py of hao-ai-lab/FastVideo",
-    "settings": {"num_inference_steps": 3, "guidance_scale": 1.0, "sampler": "lcm", "sigmas": (1.0, 0.757, 0.522, 0.0)},
+    "defaults_source": "fastvideo/configs/pipelines/wan.py of hao-ai-lab/FastVideo",
+    "request_defaults": {"num_inference_steps": 3, "guidance_scale": 1.0, "sampler": "lcm", "sigmas": (1.0, 0.757, 0.522, 0.0)},
 }
-FAST_WAN_21 = replace(WAN_21, title="FastWan 2.1", shifts=(8.0, 8.0, 3.0), sparse=SparseConfig(VSA, 0.8), **FAST_WAN)
+FAST_WAN_21 = replace(WAN_21, title="FastWan 2.1", flow_shifts=(8.0, 8.0, 3.0), sparse=SparseConfig(VSA, 0.8), **FAST_WAN)
 # Distilled with rCM, and laid out as SGLang serves it. The levels are tan / (1 + tan) of the authors' angles 1.5, 1.4 and 1.
 # The first level's tan is their `sigma_max`: 80, and 200 for Wan 2.2.
 TURBO_STEPS: Values = {"num_inference_steps": 4, "guidance_scale": 1.0, "sampler": "lcm"}
 TURBO_LEVELS = (0.93378, 0.8529, 0.60898, 0.0)
 TURBO_WAN: Values = {
-    "source": "turbodiffusion/inference of thu-ml/TurboDiffusion",
-    "shifts": (8.0, 8.0, 3.0),
+    "defaults_source": "turbodiffusion/inference of thu-ml/TurboDiffusion",
+    "flow_shifts": (8.0, 8.0, 3.0),
     "config_values": {"transformer.sla_topk": NOT_NULL},
     "sparse": SparseConfig(SLA, 0.9),
 }
 STILL_2: Values = {
     "grid": LatentGrid(time=1, space=16, channels=128),
     "max_pixels": 2 * TWO_MEGAPIXELS,
-    "defaults": {"height": 1024, "width": 1024},
+    "call_overrides": {"height": 1024, "width": 1024},
 }
 KLEIN_BASE = ModelKind(
-    KLEIN, "FLUX.2 klein base", "4B: Apache-2.0; 9B: FLUX Non-Commercial License", in_float8=(0.55, 0.5), guidance="empty", **STILL_2
+    KLEIN, "FLUX.2 klein base", "4B: Apache-2.0; 9B: FLUX Non-Commercial License", float8_fractions=(0.55, 0.5), guidance="empty", **STILL_2
 )
 
 FROM_TEXT: tuple[ModelKind, ...] = (
@@ -197,32 +197,32 @@ FROM_TEXT: tuple[ModelKind, ...] = (
     replace(
         WAN_21,
         title="Wan 2.2 A14B",
-        source=WAN_CONFIGS,
-        defaults={"num_inference_steps": 40, "guidance_scale": 4.0},
-        settings={**WAN_21.settings, "guidance_scale_2": 3.0},
-        shifts=(12.0, 12.0, 3.0),
+        defaults_source=WAN_CONFIGS,
+        call_overrides={"num_inference_steps": 40, "guidance_scale": 4.0},
+        request_defaults={**WAN_21.request_defaults, "guidance_scale_2": 3.0},
+        flow_shifts=(12.0, 12.0, 3.0),
         config_values={"boundary_ratio": NOT_NULL},
     ),
     WAN_21,
     replace(WAN_5B, title="FastWan 2.2 5B", **FAST_WAN),
-    replace(FAST_WAN_21, title="TurboWan 2.1", settings={**TURBO_STEPS, "sigmas": (0.98765, *TURBO_LEVELS)}, **TURBO_WAN),
+    replace(FAST_WAN_21, title="TurboWan 2.1", request_defaults={**TURBO_STEPS, "sigmas": (0.98765, *TURBO_LEVELS)}, **TURBO_WAN),
     replace(FAST_WAN_21, sparse=SparseConfig(VSA, 0.9), config_values={"transformer.num_layers": 40}),  # 14B
     FAST_WAN_21,
     replace(
         WAN_21,
         pipeline=WAN_VACE,
         title="Wan VACE",
-        defaults={"num_inference_steps": 30},
+        call_overrides={"num_inference_steps": 30},
         image_pipeline=WAN_VACE,
-        takes=RARE_FIELDS,
-        text=WAN,
+        accepted_fields=RARE_FIELDS,
+        prompt_pipeline=WAN,
     ),
-    ModelKind(FLUX_2, "FLUX.2 dev", "FLUX Non-Commercial License", in_float8=(0.53, 0.5), guidance="embedded", **STILL_2),
+    ModelKind(FLUX_2, "FLUX.2 dev", "FLUX Non-Commercial License", float8_fractions=(0.53, 0.5), guidance="embedded", **STILL_2),
     replace(
         KLEIN_BASE,
         title="FLUX.2 klein",
-        source="its model card",
-        settings={"num_inference_steps": 4, "guidance_scale": 1.0},
+        defaults_source="its model card",
+        request_defaults={"num_inference_steps": 4, "guidance_scale": 1.0},
         config_values={"is_distilled": True},
         guidance="none",
     ),
@@ -234,9 +234,9 @@ FROM_TEXT: tuple[ModelKind, ...] = (
         grid=LatentGrid(time=4, space=16, channels=32),
         frame_rate=24.0,
         max_pixels=848 * 480,
-        in_float8=(0.54, 0.67),
+        float8_fractions=(0.54, 0.67),
         max_frames=121,
-        defaults={"height": 480, "width": 848, "max_sequence_length": 1000},
+        call_overrides={"height": 480, "width": 848, "max_sequence_length": 1000},
         config_values={"transformer.target_size": 640},
     ),
     ModelKind(
@@ -246,9 +246,9 @@ FROM_TEXT: tuple[ModelKind, ...] = (
         grid=LatentGrid(time=4, space=16, channels=32),
         frame_rate=24.0,
         max_pixels=1280 * 720,
-        in_float8=(0.54, 0.67),
+        float8_fractions=(0.54, 0.67),
         max_frames=121,
-        defaults={"height": 720, "width": 1280, "max_sequence_length": 1000},
+        call_overrides={"height": 720, "width": 1280, "max_sequence_length": 1000},
     ),
     ModelKind(
         Pipeline("QwenImagePipeline", "QwenImageLoraLoaderMixin", _call(50, true_cfg_scale=4.0)),
@@ -256,9 +256,9 @@ FROM_TEXT: tuple[ModelKind, ...] = (
         APACHE,
         grid=STILL,
         max_pixels=1328 * 1328,
-        in_float8=(0.57, 0.5),
-        defaults={"height": 1328, "width": 1328},
-        scale="true_cfg_scale",
+        float8_fractions=(0.57, 0.5),
+        call_overrides={"height": 1328, "width": 1328},
+        scale_argument="true_cfg_scale",
     ),
     ModelKind(
         ZIMAGE,
@@ -266,11 +266,11 @@ FROM_TEXT: tuple[ModelKind, ...] = (
         APACHE,
         grid=STILL,
         max_pixels=TWO_MEGAPIXELS,
-        in_float8=(0.55, 0.5),
-        defaults={"height": 1024, "width": 1024, "num_inference_steps": 8, "guidance_scale": 0.0},
-        source=EXAMPLE,
+        float8_fractions=(0.55, 0.5),
+        call_overrides={"height": 1024, "width": 1024, "num_inference_steps": 8, "guidance_scale": 0.0},
+        defaults_source=EXAMPLE,
         config_values={"scheduler.shift": 3.0},
-        unguided=0.0,
+        unguided_scale=0.0,
     ),
     ModelKind(
         ZIMAGE,
@@ -278,9 +278,9 @@ FROM_TEXT: tuple[ModelKind, ...] = (
         APACHE,
         grid=STILL,
         max_pixels=TWO_MEGAPIXELS,
-        in_float8=(0.55, 0.5),
-        defaults={"height": 1024, "width": 1024},
-        unguided=0.0,
+        float8_fractions=(0.55, 0.5),
+        call_overrides={"height": 1024, "width": 1024},
+        unguided_scale=0.0,
     ),
     ModelKind(
         FLUX,
@@ -288,9 +288,9 @@ FROM_TEXT: tuple[ModelKind, ...] = (
         APACHE,
         grid=STILL,
         max_pixels=TWO_MEGAPIXELS,
-        in_float8=(0.62, 0.64),
-        defaults={"height": 1024, "width": 1024, "num_inference_steps": 4, "guidance_scale": 1.0},
-        source=EXAMPLE,
+        float8_fractions=(0.62, 0.64),
+        call_overrides={"height": 1024, "width": 1024, "num_inference_steps": 4, "guidance_scale": 1.0},
+        defaults_source=EXAMPLE,
         config_values={"transformer.guidance_embeds": False},
         tokenizer="tokenizer_2",
         guidance="none",
@@ -301,8 +301,8 @@ FROM_TEXT: tuple[ModelKind, ...] = (
         "FLUX.1 [dev] Non-Commercial License",
         grid=STILL,
         max_pixels=TWO_MEGAPIXELS,
-        in_float8=(0.62, 0.64),
-        defaults={"height": 1024, "width": 1024},
+        float8_fractions=(0.62, 0.64),
+        call_overrides={"height": 1024, "width": 1024},
         tokenizer="tokenizer_2",
         guidance="embedded",
     ),
@@ -313,11 +313,11 @@ FROM_TEXT: tuple[ModelKind, ...] = (
         grid=LatentGrid(time=8, space=32, channels=128),
         frame_rate=25.0,
         max_pixels=1280 * 704,
-        in_float8=(0.62, 0.5),
+        float8_fractions=(0.62, 0.5),
         max_frames=257,
-        defaults={"decode_timestep": 0.05, "decode_noise_scale": 0.025},  # of VAEs that denoise a little themselves
-        source=EXAMPLE,
-        settings={"negative_prompt": LTX_NEGATIVE},
+        call_overrides={"decode_timestep": 0.05, "decode_noise_scale": 0.025},  # of VAEs that denoise a little themselves
+        defaults_source=EXAMPLE,
+        request_defaults={"negative_prompt": LTX_NEGATIVE},
         image_pipeline=replace(LTX, name="LTXImageToVideoPipeline"),
     ),
     ModelKind(
@@ -326,13 +326,13 @@ FROM_TEXT: tuple[ModelKind, ...] = (
         SKYWORK,
         grid=LatentGrid(time=4, space=16, channels=64),
         max_pixels=1280 * 720,
-        in_float8=(0.68, 0.51),
+        float8_fractions=(0.68, 0.51),
         max_frames=121,
-        source=EXAMPLE,
-        shifts=(8.0, 8.0, 1.0),
-        takes=WAN_FIELDS,
+        defaults_source=EXAMPLE,
+        flow_shifts=(8.0, 8.0, 1.0),
+        accepted_fields=WAN_FIELDS,
         has_float32_vae=True,
-        text=WAN,
+        prompt_pipeline=WAN,
     ),
     ModelKind(
         COGVIDEOX,
@@ -341,12 +341,12 @@ FROM_TEXT: tuple[ModelKind, ...] = (
         grid=LatentGrid(time=4, space=16, channels=64),
         frame_rate=16.0,
         max_pixels=1360 * 768,
-        in_float8=(0.62, 0.57),
+        float8_fractions=(0.62, 0.57),
         max_frames=161,
-        defaults={"height": 768, "width": 1360, "num_frames": 81},
+        call_overrides={"height": 768, "width": 1360, "num_frames": 81},
         config_values={"transformer.patch_size_t": 2},
         is_flow=False,
-        latents="b t c h w",
+        latent_layout="b t c h w",
     ),
     ModelKind(
         COGVIDEOX,
@@ -355,11 +355,11 @@ FROM_TEXT: tuple[ModelKind, ...] = (
         grid=LatentGrid(time=4, space=16, channels=64),
         frame_rate=8.0,
         max_pixels=720 * 480,
-        in_float8=(0.62, 0.57),
+        float8_fractions=(0.62, 0.57),
         max_frames=49,
-        defaults={"height": 480, "width": 720, "num_frames": 49},
+        call_overrides={"height": 480, "width": 720, "num_frames": 49},
         is_flow=False,
-        latents="b t c h w",
+        latent_layout="b t c h w",
     ),
     ModelKind(
         Pipeline("MochiPipeline", "Mochi1LoraLoaderMixin", _call(64, tokens=256, guidance_scale=4.5)),
@@ -368,10 +368,10 @@ FROM_TEXT: tuple[ModelKind, ...] = (
         grid=LatentGrid(time=6, space=16, channels=48),
         frame_rate=30.0,
         max_pixels=848 * 480,
-        in_float8=(0.62, 0.64),
+        float8_fractions=(0.62, 0.64),
         max_frames=163,
         min_steps=2,  # its schedule has two parts
-        defaults={"height": 480, "width": 848, "num_frames": 85},
+        call_overrides={"height": 480, "width": 848, "num_frames": 85},
     ),
     # Others of the family have sparse attention, which needs a compiled transformer.
     ModelKind(
@@ -380,12 +380,12 @@ FROM_TEXT: tuple[ModelKind, ...] = (
         "MIT",
         grid=LatentGrid(time=4, space=16, channels=64),
         max_pixels=768 * 512,
-        in_float8=(0.57, 0.71),
+        float8_fractions=(0.57, 0.71),
         max_frames=121,
-        source=EXAMPLE,
-        settings={"negative_prompt": KANDINSKY_NEGATIVE},
+        defaults_source=EXAMPLE,
+        request_defaults={"negative_prompt": KANDINSKY_NEGATIVE},
         config_values={"transformer.attention_type": "regular"},
-        latents="b t h w c",
+        latent_layout="b t h w c",
     ),
 )
 
@@ -393,51 +393,51 @@ FROM_TEXT: tuple[ModelKind, ...] = (
 def _from_images(title: str, pipeline: Pipeline, **other: Any) -> ModelKind:
     """Return the row of a model that is also published for image-to-video alone, with the fields that differ."""
     kind = next(kind for kind in FROM_TEXT if kind.title == title)
-    own: Values = {"pipeline": pipeline, "title": f"{title}, image-to-video", "image_pipeline": pipeline, "needs": ("image",)}
+    own: Values = {"pipeline": pipeline, "title": f"{title}, image-to-video", "image_pipeline": pipeline, "required_fields": ("image",)}
     return replace(kind, **{**own, **other})
 
 
-TO_LAST: Values = {"text": WAN, "takes": (*WAN_FIELDS, "last_frame")}
+TO_LAST: Values = {"prompt_pipeline": WAN, "accepted_fields": (*WAN_FIELDS, "last_frame")}
 # The first row that fits a folder describes it.
 KINDS = (
     *FROM_TEXT,
     _from_images(
         "Wan 2.2 A14B",
         WAN_IMAGE,
-        defaults={"num_inference_steps": 40, "guidance_scale": 3.5},
-        settings=WAN_21.settings,
-        shifts=(5.0, 5.0, 3.0),
+        call_overrides={"num_inference_steps": 40, "guidance_scale": 3.5},
+        request_defaults=WAN_21.request_defaults,
+        flow_shifts=(5.0, 5.0, 3.0),
         **TO_LAST,
     ),
     replace(
         _from_images("Wan 2.2 A14B", WAN_IMAGE, **TO_LAST),
         title="TurboWan 2.2 A14B, image-to-video",
         class_name="WanImageToVideoDmdPipeline",
-        defaults={"height": 720, "width": 1280},
-        settings={**TURBO_STEPS, "sigmas": (0.99502, *TURBO_LEVELS)},
+        call_overrides={"height": 720, "width": 1280},
+        request_defaults={**TURBO_STEPS, "sigmas": (0.99502, *TURBO_LEVELS)},
         **TURBO_WAN,
     ),
     replace(
         _from_images("Wan 2.1", WAN_IMAGE, **TO_LAST),
         title="Wan 2.1 FLF2V",
-        source="generate.py of Wan-Video/Wan2.1",
-        defaults={"height": 720, "width": 1280},
-        shifts=(16.0, 16.0, 3.0),
+        defaults_source="generate.py of Wan-Video/Wan2.1",
+        call_overrides={"height": 720, "width": 1280},
+        flow_shifts=(16.0, 16.0, 3.0),
         config_values={"transformer.pos_embed_seq_len": NOT_NULL},
-        needs=("image", "last_frame"),
+        required_fields=("image", "last_frame"),
         min_frames=5,
     ),
     _from_images("Wan 2.1", WAN_IMAGE, **TO_LAST),
-    _from_images("HunyuanVideo 1.5, 480p", HUNYUAN_IMAGE, text=HUNYUAN),
-    _from_images("HunyuanVideo 1.5, 720p", HUNYUAN_IMAGE, text=HUNYUAN),
-    _from_images("SkyReels V2", SKYREELS_IMAGE, shifts=(5.0, 5.0, 1.0)),
+    _from_images("HunyuanVideo 1.5, 480p", HUNYUAN_IMAGE, prompt_pipeline=HUNYUAN),
+    _from_images("HunyuanVideo 1.5, 720p", HUNYUAN_IMAGE, prompt_pipeline=HUNYUAN),
+    _from_images("SkyReels V2", SKYREELS_IMAGE, flow_shifts=(5.0, 5.0, 1.0)),
     _from_images("CogVideoX 1.5", COGVIDEOX_IMAGE),
     _from_images(
         "CogVideoX",
         COGVIDEOX_IMAGE,
-        source=EXAMPLE,
-        defaults={"height": 480, "width": 720, "num_frames": 49, "use_dynamic_cfg": True},
-        in_float8=(0.62, 0.58),
+        defaults_source=EXAMPLE,
+        call_overrides={"height": 480, "width": 720, "num_frames": 49, "use_dynamic_cfg": True},
+        float8_fractions=(0.62, 0.58),
     ),
     _from_images("Kandinsky 5 Lite", KANDINSKY_IMAGE, min_frames=17),  # its first four latent frames get the contrast of the next
 )

@@ -24,13 +24,13 @@ from diffusers.models.modeling_outputs import Transformer2DModelOutput
 from torch import Tensor
 
 from aiprod_components.architectures.diffusers.family import TRANSFORMER_2
-from aiprod_components.architectures.diffusers.network import PassRequest, Predicted
+from aiprod_components.architectures.diffusers.network import PassRequest, PassResult
 from aiprod_components.architectures.diffusers.pipeline import PartialPipeline, run, stop, take_over
 from aiprod_components.calls import Pass, Sample
 from aiprod_components.calls.partial_guidance import PASSES, StepGuidance
 from aiprod_components.stages.block_cache import BlockResiduals
 
-Predict = Callable[[list[PassRequest]], list[Predicted]]  # computes forward passes of the transformers
+Predict = Callable[[list[PassRequest]], list[PassResult]]  # computes forward passes of the transformers
 PassKey = tuple[str, int]  # identifies a forward pass: its transformer's name, and its number within the step
 Arguments = tuple[tuple[Any, ...], dict[str, Any]]  # the positional and keyword arguments of a call
 GUIDANCE_PASSES: tuple[Pass, ...] = ("conditional", "unconditional")  # the guidance passes of a step, by number
@@ -48,14 +48,14 @@ class LoopState:
     - `carried`: what the next step needs from the last step: the transformer's prediction, the scheduler's output and
       state, the random generator's state, and the guidance difference if it is reused.
     - `result`: after the final step, the positional and keyword arguments of `vae.decode`.
-    - `drawn`: before the first step, the initial noise and the generator's state after drawing it. Only Wan's noise is
+    - `predrawn_noise`: before the first step, the initial noise and the generator's state after drawing it. Only Wan's noise is
       drawn ahead like this, on the host. The first step passes the noise to the pipeline as `latents`.
-    - `prepared`: replaces `drawn` from the first step on. It has the initial noise from the pipeline's `prepare_latents`,
+    - `initial_noise`: replaces `predrawn_noise` from the first step on. It has the initial noise from the pipeline's `prepare_latents`,
       and the generator's state after that call. Later steps reuse both instead of drawing the noise again.
     - `predicted_clean`: the clean latents that the last step predicted, for previews and drafts.
-    - `cached`: the residuals that the transformer's blocks added in earlier passes. Step skipping reuses these residuals
+    - `block_cache`: the residuals that the transformer's blocks added in earlier passes. Step skipping reuses these residuals
       instead of computing the blocks.
-    - `pass_inputs`: the transformer's arguments for each pass in `cached`, from which the residuals can be recomputed.
+    - `pass_inputs`: the transformer's arguments for each pass in `block_cache`, from which the residuals can be recomputed.
     - `guidance`: how each step is guided, if the request guides only some steps.
     """
 
@@ -65,10 +65,10 @@ class LoopState:
     taken: int = 0
     carried: Mapping[str, Any] | None = None
     result: Any = None
-    drawn: tuple[Tensor, Tensor] | None = None
-    prepared: tuple[Any, Tensor] | None = None
+    predrawn_noise: tuple[Tensor, Tensor] | None = None
+    initial_noise: tuple[Any, Tensor] | None = None
     predicted_clean: Tensor | None = None
-    cached: Mapping[PassKey, BlockResiduals] = field(default_factory=dict[PassKey, BlockResiduals])
+    block_cache: Mapping[PassKey, BlockResiduals] = field(default_factory=dict[PassKey, BlockResiduals])
     pass_inputs: Mapping[PassKey, Arguments] = field(default_factory=dict[PassKey, Arguments])
     guidance: tuple[StepGuidance, ...] = ()
 
@@ -88,11 +88,11 @@ class LoopState:
     @property
     def remembered(self) -> Mapping[Pass, Tensor]:
         """What the blocks have added to the video's tokens in the passes that are remembered for skipping."""
-        return {GUIDANCE_PASSES[number]: each.other_blocks[0] for (_, number), each in self.cached.items()}
+        return {GUIDANCE_PASSES[number]: each.other_blocks[0] for (_, number), each in self.block_cache.items()}
 
     def ask(self, pass_key: PassKey, arguments: Arguments) -> PassRequest:
         """Return a pass of the next step. One that should be skipped is computed if nothing is remembered for it."""
-        asked = PassRequest(*pass_key, *arguments, self.call.loras, self.cached.get(pass_key))
+        asked = PassRequest(*pass_key, *arguments, self.call.loras, self.block_cache.get(pass_key))
         if (skips := self.call.schedule.skips) is None:
             return asked
         kind = GUIDANCE_PASSES[asked.number]
@@ -116,9 +116,9 @@ def passes_of(pipelines: PartialPipeline, state: LoopState) -> list[PassRequest]
     """Return the passes of a state's next step without computing them. The state must have taken a step."""
     assert state.carried is not None, "only a step tells what predictions look like"
     passes: list[PassRequest] = []
-    placeholder = Predicted(state.carried["prediction"])
+    placeholder = PassResult(state.carried["prediction"])
 
-    def note(asked: list[PassRequest]) -> list[Predicted]:
+    def note(asked: list[PassRequest]) -> list[PassResult]:
         passes.extend(asked)
         return [placeholder] * len(asked)
 
@@ -131,7 +131,7 @@ def skip_to_end(pipelines: PartialPipeline, state: LoopState) -> LoopState:
     assert state.carried is not None, "only a step tells where the latents head"
     carried = {**state.carried, "stepped": (state.predicted_clean, *state.carried["stepped"][1:])}
     ended = replace(state, taken=state.end if state.call.high_steps is None else state.call.num_inference_steps, carried=carried)
-    return _run(pipelines, _Step(ended, lambda asked: [Predicted(carried["prediction"])] * len(asked)))
+    return _run(pipelines, _Step(ended, lambda asked: [PassResult(carried["prediction"])] * len(asked)))
 
 
 def _run(pipelines: PartialPipeline, step: "_Step") -> LoopState:
@@ -146,11 +146,11 @@ def _run(pipelines: PartialPipeline, step: "_Step") -> LoopState:
     take_over(pipeline.vae, "decode", lambda *args, **kwargs: stop((args, kwargs)))
     if pipelines.pairs_passes:
         take_over(pipeline, "encode_prompt", partial(step.note_negative, pipeline, pipeline.encode_prompt))
-    if pipelines.is_wan and state.prepared is not None:  # only `prepare_latents` reads the placeholder image
+    if pipelines.is_wan and state.initial_noise is not None:  # only `prepare_latents` reads the placeholder image
         take_over(pipeline.video_processor, "preprocess", lambda *_, **__: torch.empty(0))
-    if state.drawn is not None:
-        arguments = {**arguments, "latents": state.drawn[0]}
-        step.generator.set_state(state.drawn[1])
+    if state.predrawn_noise is not None:
+        arguments = {**arguments, "latents": state.predrawn_noise[0]}
+        step.generator.set_state(state.predrawn_noise[1])
     try:
         result = run(pipeline, arguments)
         return replace(step.state, result=result)
@@ -192,13 +192,13 @@ class _Step:
         self._guidance = state.guidance_at(state.taken)
         self._numbers = itertools.count()  # of the passes that the pipeline asks for
         self._negative: Callable[[], Tensor | None] = lambda: None
-        self._predicted: dict[PassKey, Predicted] = {}
+        self._predicted: dict[PassKey, PassResult] = {}
         self._pass_inputs: dict[PassKey, Arguments] = {}
         self._fresh: dict[str, Any] = {}  # the scheduler's attributes before its first step
 
     def prepare(self, prepare: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
-        prepared = self.state.prepared or (_at_first_level(prepare(*args, **kwargs), self.state.call), self.generator.get_state())
-        self.state = replace(self.state, prepared=prepared, drawn=None)
+        prepared = self.state.initial_noise or (_at_first_level(prepare(*args, **kwargs), self.state.call), self.generator.get_state())
+        self.state = replace(self.state, initial_noise=prepared, predrawn_noise=None)
         latents, noise = prepared
         self.generator.set_state(noise)
         return latents.clone() if isinstance(latents, Tensor) else latents  # Kandinsky writes into them
@@ -247,11 +247,11 @@ class _Step:
         for pass_key, each, made in zip(passes, asked, self._predict(asked), strict=True):
             is_planned = state.call.schedule.skips is not None
             predicted = (
-                Predicted(made.sample, (each.residuals or made.residuals) if each.caches_residuals else None) if is_planned else made
+                PassResult(made.sample, (each.residuals or made.residuals) if each.caches_residuals else None) if is_planned else made
             )
             self._predicted[pass_key] = predicted
             if predicted.residuals is not None:
-                is_known = predicted.residuals is state.cached.get(pass_key)
+                is_known = predicted.residuals is state.block_cache.get(pass_key)
                 self._pass_inputs[pass_key] = state.pass_inputs[pass_key] if is_known else _copied(*passes[pass_key])
 
     def advance(self, scheduler: Any, step: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
@@ -282,7 +282,7 @@ class _Step:
             end=steps if state.call.high_steps is None else state.end,
             carried=carried,
             predicted_clean=_predict_clean(scheduler, signature(step).bind(*args, **kwargs).arguments, stepped, step=state.taken),
-            cached={pass_key: each.residuals for pass_key, each in self._predicted.items() if each.residuals is not None},
+            block_cache={pass_key: each.residuals for pass_key, each in self._predicted.items() if each.residuals is not None},
             pass_inputs=self._pass_inputs,
         )
         return stepped if taken == steps else stop()

@@ -68,7 +68,7 @@ class PassRequest:
         return replace(self, kwargs={**self.kwargs, **rows})
 
 
-class Predicted(NamedTuple):
+class PassResult(NamedTuple):
     """The result of a forward pass: the transformer's output, and what to cache for later steps."""
 
     sample: Any  # a tensor, or a list for Z-Image
@@ -122,7 +122,7 @@ class Transformers:
         check_heads(parallelism.heads, ranks=parallelism.ranks_per_guided_pass(count))
         self._shards = {name: shard_tokens(module, group) for name, module in self.modules.items()}
 
-    def predict(self, passes: Sequence[PassRequest]) -> list[Predicted]:
+    def predict(self, passes: Sequence[PassRequest]) -> list[PassResult]:
         """Compute the passes of one step of requests that skip alike. Where the model can, the same pass of all is one batch."""
         batches: dict[Hashable, list[int]] = {}
         # With the option `cache`, passes are not batched, since each request must decide by itself what to skip.
@@ -136,13 +136,13 @@ class Transformers:
                 made = self._compute_in_halves(joined, subgroup.group)
             else:
                 made = self._compute_sequentially(joined)
-        by_index: dict[int, Predicted] = {}
+        by_index: dict[int, PassResult] = {}
         for indices, each in zip(batches.values(), made, strict=True):
             parts = [each] if len(indices) == 1 else _divide(each, [passes[index] for index in indices])
             by_index |= zip(indices, parts, strict=True)
         return [by_index[index] for index in range(len(passes))]
 
-    def _compute_sequentially(self, passes: Sequence[PassRequest]) -> list[Predicted]:
+    def _compute_sequentially(self, passes: Sequence[PassRequest]) -> list[PassResult]:
         """Compute one pass after the other. Neighbours that differ by their prompts alone share what comes before the prompt."""
         groups: list[list[PassRequest]] = []
         for request in passes:
@@ -150,17 +150,17 @@ class Transformers:
                 groups[-1].append(request)
             else:
                 groups.append([request])
-        made: list[Predicted] = []
+        made: list[PassResult] = []
         for group in groups:
             with sharing_first_attention(self.modules[group[0].transformer]) if len(group) > 1 else nullcontext():
                 made += map(self._compute, group)
         return made
 
-    def _compute_in_halves(self, passes: Sequence[PassRequest], group: dist.ProcessGroup) -> list[Predicted]:
+    def _compute_in_halves(self, passes: Sequence[PassRequest], group: dist.ProcessGroup) -> list[PassResult]:
         """Let each half of the ranks compute one of two passes, or half of the rows of one."""
         half = 2 * group.rank() // group.size()
 
-        def compute(own: PassRequest) -> tuple[Predicted, Predicted]:
+        def compute(own: PassRequest) -> tuple[PassResult, PassResult]:
             return _exchange(run_on_half_of_ranks(partial(self._compute, own)), group)
 
         if all(request.residuals is None for request in passes):  # a skipped pass leaves nothing to divide
@@ -174,7 +174,7 @@ class Transformers:
             return self._compute_sequentially(passes)
         return run_on_half_of_ranks(lambda: list(map(self._compute, passes)))
 
-    def _compute(self, request: PassRequest) -> Predicted:
+    def _compute(self, request: PassRequest) -> PassResult:
         family = self._family
         module = self.modules[request.transformer]
         loras = self._loras[request.transformer]
@@ -184,7 +184,7 @@ class Transformers:
         runner = BlockRunner([request.residuals], threshold=family.options.cache, caches_residuals=request.caches_residuals, shards=shards)
         with loras.apply_unfused([uses]), running_blocks(runner, module, family.transformer_layout):
             sample = module(*request.args, **request.kwargs, return_dict=True).sample
-        return Predicted(sample, None if runner.is_skipped else runner.residuals[0])
+        return PassResult(sample, None if runner.is_skipped else runner.residuals[0])
 
 
 def _begin_alike(one: PassRequest, other: PassRequest) -> bool:
@@ -207,13 +207,13 @@ def _join(passes: Sequence[PassRequest]) -> PassRequest:
     )
 
 
-def _divide(made: Predicted, passes: Sequence[PassRequest]) -> list[Predicted]:
+def _divide(made: PassResult, passes: Sequence[PassRequest]) -> list[PassResult]:
     """Return the rows of each joined pass as copies, so that a request does not keep the others' rows alive."""
-    parts = [Predicted(rows.clone()) for rows in made.sample.chunk(len(passes))]
+    parts = [PassResult(rows.clone()) for rows in made.sample.chunk(len(passes))]
     if made.residuals is None:
         return parts
     return [
-        Predicted(part.sample, _as_residuals(added.clone())) if request.caches_residuals else part
+        PassResult(part.sample, _as_residuals(added.clone())) if request.caches_residuals else part
         for request, part, added in zip(passes, parts, made.residuals.other_blocks[0].chunk(len(passes)), strict=True)
     ]
 
@@ -227,15 +227,15 @@ def _join_residuals(rows: Sequence[BlockResiduals | None]) -> BlockResiduals | N
     return _as_residuals(torch.cat(added)) if added else None
 
 
-def _as_rows(first: Predicted, second: Predicted) -> Predicted:
-    return Predicted(torch.cat([first.sample, second.sample]), _join_residuals([first.residuals, second.residuals]))
+def _as_rows(first: PassResult, second: PassResult) -> PassResult:
+    return PassResult(torch.cat([first.sample, second.sample]), _join_residuals([first.residuals, second.residuals]))
 
 
-def _exchange(own: Predicted, group: dist.ProcessGroup) -> tuple[Predicted, Predicted]:
+def _exchange(own: PassResult, group: dist.ProcessGroup) -> tuple[PassResult, PassResult]:
     """Return the predictions of both halves of the ranks, each with what it remembers."""
     samples = _of_both_halves(own.sample, group)
     residuals = (None, None) if own.residuals is None else map(_as_residuals, _of_both_halves(own.residuals.other_blocks[0], group))
-    first, second = map(Predicted, samples, residuals, strict=True)
+    first, second = map(PassResult, samples, residuals, strict=True)
     return first, second
 
 

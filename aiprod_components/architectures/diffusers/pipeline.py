@@ -90,7 +90,7 @@ class PartialPipeline:
         kind = self._family.kind
         recorded = list[Any]()
         scale = UNGUIDED_SCALE if negative_prompt is None else GUIDED_SCALE
-        pipeline = self._make((kind.text or kind.pipeline).name, scale=scale)
+        pipeline = self._make((kind.prompt_pipeline or kind.pipeline).name, scale=scale)
         _record(pipeline, "encode_prompt", recorded)
         take_over(pipeline.scheduler, "set_timesteps", stop)
         run(pipeline, self._arguments(self._family.video, scale=scale, prompt=prompt, negative_prompt=negative_prompt))
@@ -197,7 +197,13 @@ class PartialPipeline:
         kind = self._family.kind
         # FLUX.2 would take an image as a reference.
         placeholders = {"prompt": "-", "image": kind.image_pipeline and Image.new("RGB", (video.width, video.height))}
-        return placeholders | {**kind.defaults} | asdict(video) | {kind.scale: scale - (UNGUIDED_SCALE - kind.unguided)} | more
+        return (
+            placeholders
+            | {**kind.call_overrides}
+            | asdict(video)
+            | {kind.scale_argument: scale - (UNGUIDED_SCALE - kind.unguided_scale)}
+            | more
+        )
 
 
 def _is_second(pipeline: Any) -> bool:

@@ -30,21 +30,21 @@ class SparseLayers:
     source: str
     required: bool
 
-    def outline(self, network: nn.Module, keys: Collection[str] | None) -> None:
+    def add_to_outline(self, network: nn.Module, keys: Collection[str] | None) -> None:
         """Add the layers without their weights, for a network that is built on the meta device. Raises CheckpointError.
 
         `keys` are the checkpoint's tensor names, or None if they are unknown. Nothing is added if `keys` lack the layers.
         """
-        if self.sparse.sparsity and (keys is None or self._are_among(keys)):
+        if self.sparse.sparsity and (keys is None or self._has_layers(keys)):
             self._add_to(network)
 
-    def fit[T: Tensor](self, network: nn.Module, stored: Mapping[str, T]) -> dict[str, T]:
+    def add_for_loading[T: Tensor](self, network: nn.Module, stored: Mapping[str, T]) -> dict[str, T]:
         """Prepare the network for loading `stored`, the checkpoint's tensors, by adding the layers that the checkpoint has.
 
         Return the tensors to load, under the network's names. Raises CheckpointError.
         """
-        tensors = self.sparse.select(stored)
-        added = self._add_to(network) if self._are_among(tensors) else {}
+        tensors = self.sparse.tensors_to_load(stored)
+        added = self._add_to(network) if self._has_layers(tensors) else {}
         for key, shape in added.items():
             # A GGUF tensor is packed, and has its real shape in `quant_shape`.
             if key not in tensors or tuple(getattr(tensors[key], "quant_shape", tensors[key].shape)) != tuple(shape):
@@ -54,7 +54,7 @@ class SparseLayers:
                 )
         return tensors
 
-    def _are_among(self, keys: Collection[str]) -> bool:
+    def _has_layers(self, keys: Collection[str]) -> bool:
         """Return whether these tensor names include the layers. Raises CheckpointError if `required` layers are missing."""
         method = self.sparse.method
         found = any(map(method.is_added_tensor, keys))

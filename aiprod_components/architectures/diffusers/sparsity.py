@@ -15,12 +15,12 @@ class SparseMethod:
 
     title: str  # the method's name in messages
     layer: str  # our name for the added layer, inside diffusers' self-attention module `attn1`
-    stored: tuple[str, ...]  # the names that checkpoints use for the added layer, relative to the transformer block
+    checkpoint_names: tuple[str, ...]  # the added layer's names in checkpoints, relative to the transformer block
 
     @property
     def pattern(self) -> str:
-        """A regex that matches any of the `stored` names."""
-        alternatives = "|".join(map(re.escape, self.stored))
+        """A regex that matches any of the `checkpoint_names`."""
+        alternatives = "|".join(map(re.escape, self.checkpoint_names))
         return f"(?:{alternatives})"
 
     def is_added_tensor(self, key: str) -> bool:
@@ -31,7 +31,7 @@ class SparseMethod:
         """Map each name that a checkpoint may use for an added layer to its name among the network's `layers`."""
         suffix = f"attn1.{self.layer}"
         added_layers = [layer for layer in layers if layer.endswith(suffix)]
-        return {layer.removesuffix(suffix) + name: layer for layer in added_layers for name in self.stored}
+        return {layer.removesuffix(suffix) + name: layer for layer in added_layers for name in self.checkpoint_names}
 
 
 SELF_ATTENTION = ("attn1.", "self_attn.")  # the self-attention module's name in diffusers, and in the original Wan
@@ -50,7 +50,7 @@ class SparseConfig:
     method: SparseMethod
     sparsity: float
 
-    def select[T](self, stored: Mapping[str, T]) -> dict[str, T]:
+    def tensors_to_load[T](self, stored: Mapping[str, T]) -> dict[str, T]:
         """Return the checkpoint's tensors to load, with the added layers renamed to the network's names."""
         method = self.method
         if not self.sparsity:

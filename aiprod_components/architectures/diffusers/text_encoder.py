@@ -30,8 +30,8 @@ class DiffusersPromptEncoder:
         move_to_device = partial(prepare_encoder, options=family.options, device=device)
         parts = load_parts(family, "text_encoder", device=device, place=move_to_device)
         self._pipeline = PartialPipeline(family, parts, device=device)
-        # `kind.pipeline` is the model's pipeline class. `kind.text` is set only if another class encodes its prompts.
-        self._encodes_separately = (family.kind.text or family.kind.pipeline).name in SEPARATE_NEGATIVE_PIPELINES
+        # `kind.pipeline` is the model's pipeline class. `kind.prompt_pipeline` is set only if another class encodes its prompts.
+        self._encodes_separately = (family.kind.prompt_pipeline or family.kind.pipeline).name in SEPARATE_NEGATIVE_PIPELINES
         self._negative = lru_cache(CACHED_NEGATIVES)(self._encode_alone)  # encodes a negative prompt, with a cache
 
     def run(self, call: EncodePrompt, progress: Progress) -> TensorTree:

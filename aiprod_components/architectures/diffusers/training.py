@@ -33,10 +33,10 @@ TIMESTEPS = 1000  # the timestep that stands for noise level 1
 # a shift of 12 or 16, but training with those would hardly ever draw low noise levels.
 MAX_SHIFT = 5.0
 SAMPLE_STEPS = 20  # steps of the sample videos made during training; fewer than the usual 40 or 50, since they are made repeatedly
-# For memory estimates: autograd saves about ACTIVATIONS x tokens x hidden size values in one block.
+# For memory estimates: autograd saves about SAVED_ACTIVATIONS x tokens x hidden size values in one block.
 # The factor includes 50% extra for gradients.
-ACTIVATIONS = 40
-ACTIVATIONS_WITH_TOKEN_LEVELS = 70  # replaces ACTIVATIONS for a model in which each token has its own noise level
+SAVED_ACTIVATIONS = 40
+SAVED_ACTIVATIONS_WITH_TOKEN_LEVELS = 70  # replaces SAVED_ACTIVATIONS for a model in which each token has its own noise level
 PROJECTIONS = r"to_(q|k|v|out\.0)"  # a regex for the linear layers of an attention module
 # The layers of each block that a LoRA can target, as a regex for each group. "text" is the cross-attention to the
 # prompt, and "picture" the cross-attention to the input image. Other training tools target the first three groups.
@@ -78,7 +78,7 @@ class WanNetwork:
         assert reference is None and noisy_audio is None, "planning refuses both for this network"
         latents = as_latents(noisy)
         timestep = rearrange(levels * TIMESTEPS, "b 1 t h w -> b (t h w)")
-        length = self._family.kind.call["max_sequence_length"]
+        length = self._family.kind.call_defaults["max_sequence_length"]
         dtype = self._family.options.dtype
         inputs = {
             "hidden_states": torch.cat([latents, extra_inputs[CONDITION_KEY]], dim=1) if CONDITION_KEY in extra_inputs else latents,
@@ -86,7 +86,7 @@ class WanNetwork:
             **({"encoder_hidden_states_image": extra_inputs[IMAGE_EMBEDS_KEY]} if IMAGE_EMBEDS_KEY in extra_inputs else {}),
         }
         # Weights in bfloat16 compute as when they are served. Autocast would round the embedding of the timestep, and on a GPU keep
-        # queries and keys in float32, which `ACTIVATIONS` does not allow for.
+        # queries and keys in float32, which `SAVED_ACTIVATIONS` does not allow for.
         with nullcontext() if dtype == torch.float32 else torch.autocast(self._device.type, enabled=False):
             (velocity,) = self.module(
                 **{name: tensor.to(self._device, dtype) for name, tensor in inputs.items()},
@@ -140,7 +140,7 @@ TRAINING = Training[DiffusersFamily](
     codec=WanCodec,
     shift=_shift,
     pins_first_frame=lambda family: family.has_token_levels,
-    saved_activations=lambda family: ACTIVATIONS_WITH_TOKEN_LEVELS if family.has_token_levels else ACTIVATIONS,
+    saved_activations=lambda family: SAVED_ACTIVATIONS_WITH_TOKEN_LEVELS if family.has_token_levels else SAVED_ACTIVATIONS,
     offloads=True,
     file_name=wan_name,
     names_family=False,

@@ -28,14 +28,14 @@ class VAEKind:
     """Describes the memory and the tiles of one kind of VAE."""
 
     footprint: Footprint  # how the decoder's memory grows with the size of a tile
-    small: int = 256  # side of the smallest tile in pixels, which is about the size of diffusers' own tiles
+    min_tile_side: int = 256  # in pixels; about the size of diffusers' own tiles
     overlap: int = 64  # overlap of neighbouring tiles, in pixels
 
 
 # In `Footprint(first_frame, later_frame)`, the numbers are the decoder's activation values per pixel: for the first latent frame,
 # and for each further latent frame. `at_once` is the max number of latent frames that the VAE processes together.
 # `pairs` is the size of the VAE's attention mask, in values for each pair of latents.
-IMAGE_VAE = VAEKind(Footprint(770), small=1024, overlap=256)  # the VAEs of image models
+IMAGE_VAE = VAEKind(Footprint(770), min_tile_side=1024, overlap=256)  # the VAEs of image models
 # The known VAEs, by class name and spatial compression ratio.
 VAES = {
     (WAN_VAE, 8): VAEKind(Footprint(2900, 1250, max_frames=2)),
@@ -45,8 +45,8 @@ VAES = {
     ("AutoencoderKLQwenImage", 8): VAEKind(Footprint(1750)),
     ("AutoencoderKLHunyuanVideo", 8): VAEKind(Footprint(1500, 4600, max_frames=5, mask_per_pair=4)),
     ("AutoencoderKLHunyuanVideo15", 16): VAEKind(Footprint(900, 3600)),
-    ("AutoencoderKLLTXVideo", 32): VAEKind(Footprint(80, 400), small=512),
-    ("AutoencoderKLCogVideoX", 8): VAEKind(Footprint(5200, 6000, max_frames=4), small=288),
+    ("AutoencoderKLLTXVideo", 32): VAEKind(Footprint(80, 400), min_tile_side=512),
+    ("AutoencoderKLCogVideoX", 8): VAEKind(Footprint(5200, 6000, max_frames=4), min_tile_side=288),
     ("AutoencoderKLMochi", 8): VAEKind(Footprint(4150, 5650)),
 }
 
@@ -128,6 +128,6 @@ def choose_mosaic(vae: Any, latents: Tensor, video: VideoShape, *, budget: Memor
     overlap = kind.overlap // space
     sides = latents.shape[-2:]
     in_time = [Cut(1, _count_frames(latents))]
-    cuts = [in_time, *(find_cuts(side, small=kind.small // space, overlap=overlap) for side in sides)]
+    cuts = [in_time, *(find_cuts(side, small=kind.min_tile_side // space, overlap=overlap) for side in sides)]
     _, *sizes = choose_size(cuts, partial(_count_bytes, vae, video), budget, may_stay_untiled=can_stay_untiled(vae, video), ranks=ranks)
     return Mosaic(*(tiles_along(side, tile=max(size, overlap + 1), overlap=overlap) for side, size in zip(sides, sizes, strict=True)))

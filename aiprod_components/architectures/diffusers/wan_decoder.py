@@ -31,7 +31,7 @@ class WanDecoder(nn.Module):
         self.layers: Any = layers.to(dtype)
         wan_layers.put_channels_last(layers)
         # The causal convolutions: they also read earlier frames, so each needs an entry in the frame cache.
-        self.causal = [layer for layer in layers.modules() if isinstance(layer, nn.Conv3d)]
+        self.causal_layers = [layer for layer in layers.modules() if isinstance(layer, nn.Conv3d)]
 
     @property
     def dtype(self) -> torch.dtype:
@@ -40,30 +40,32 @@ class WanDecoder(nn.Module):
     def forward(self, x: Tensor, frame_cache: list[Tensor | None]) -> Chunk:
         """Decode the next latent frame `x`. Return its video frames, as time x height x width x channels.
 
-        `frame_cache` has an entry for each convolution in `self.causal`. The entry holds the last frames of that
+        `frame_cache` has an entry for each convolution in `self.causal_layers`. The entry holds the last frames of that
         convolution's previous input, or None at the start of a video. The list is updated in place.
         """
-        past: FrameCache = {layer: frames for layer, frames in zip(self.causal, frame_cache, strict=True) if frames is not None}
-        is_first = not past
-        frame_cache.clear()  # now only `past` holds the old frames, so each layer can free its own
-        x = wan_layers.run_convolution(self.layers.conv_in, wan_layers.as_chunk(x).to(self.dtype), past)
-        x = wan_layers.run_middle(self.layers.mid_block, x, past)
+        past_frames: FrameCache = {
+            layer: frames for layer, frames in zip(self.causal_layers, frame_cache, strict=True) if frames is not None
+        }
+        is_first = not past_frames
+        frame_cache.clear()  # now only `past_frames` holds the old frames, so each layer can free its own
+        x = wan_layers.run_convolution(self.layers.conv_in, wan_layers.as_chunk(x).to(self.dtype), past_frames)
+        x = wan_layers.run_middle(self.layers.mid_block, x, past_frames)
         for level in self.layers.up_blocks:
             # Wan 2.2 has a shortcut around each level, for which the level's input is kept.
             shortcut = x if getattr(level, "avg_shortcut", None) else None
             for block in level.resnets:
-                x = wan_layers.run_residual(block, x, past)
+                x = wan_layers.run_residual(block, x, past_frames)
             if upsampler := _upsampler_of(level):
                 # Double the number of frames: `time_conv` doubles the channels, and each half becomes a frame.
                 # The video's first latent frame is not doubled.
                 if upsampler.mode == "upsample3d" and not is_first:
-                    x = wan_layers.run_convolution(upsampler.time_conv, x, past)
+                    x = wan_layers.run_convolution(upsampler.time_conv, x, past_frames)
                     x = rearrange(x, "t h w (two c) -> (t two) h w c", two=2).contiguous()
                 x = upsampler.resample(x)
             if shortcut is not None:
                 _add_enlarged(x, shortcut, level.avg_shortcut)
-        x = wan_layers.run_head(self.layers, x, past)
-        frame_cache.extend(map(past.get, self.causal))
+        x = wan_layers.run_head(self.layers, x, past_frames)
+        frame_cache.extend(map(past_frames.get, self.causal_layers))
         return x
 
 
@@ -112,7 +114,7 @@ def stream_frames(vae: Any, latents: Float[Tensor, "1 C T h w"]) -> Iterator[Flo
 
 def _decode(vae: Any, decoder: WanDecoder, latents: Tensor) -> Generator[Tensor]:
     patch = vae.config.patch_size or 1
-    frame_cache: list[Tensor | None] = [None] * len(decoder.causal)
+    frame_cache: list[Tensor | None] = [None] * len(decoder.causal_layers)
     for latent in vae.post_quant_conv(latents).split(1, dim=2):
         yield rearrange(decoder(latent, frame_cache), "t h w (c x y) -> 1 c t (h y) (w x)", x=patch, y=patch).clamp_(-1, 1)
 

@@ -31,25 +31,26 @@ class _Layer:
     """One encoder layer, with its state during one video."""
 
     run: Callable[[Chunk, FrameCache], Chunk]
-    reach: int  # how many earlier input frames an output frame depends on
+    lookback: int  # how many earlier input frames an output frame depends on
     stride: int = 1  # input frames for each output frame
-    last: Tensor | None = None  # its latest output frame
+    last_output: Tensor | None = None  # a single frame
 
-    def advance(self, x: Chunk, equal: int, past: FrameCache) -> tuple[Chunk, int]:
+    def advance(self, x: Chunk, identical_frames: int, past_frames: FrameCache) -> tuple[Chunk, int]:
         """Encode the next chunk of frames, or repeat the last output frame if the result is known to equal it.
 
-        `equal` is the number of identical frames at the end of the layer's input so far, including the chunk `x`.
-        `past` caches earlier frames for the causal convolutions. Return the output chunk, and the number of identical
+        `identical_frames` is the number of identical frames at the end of the layer's input so far, including the chunk `x`.
+        `past_frames` caches earlier frames for the causal convolutions. Return the output chunk, and the number of identical
         frames at the end of the output so far.
         """
-        # From here on, `equal` counts output frames. They are identical if they depend only on the identical input frames.
-        equal = max(math.ceil((equal - self.reach) / self.stride), 0)
+        # From here on, `identical_frames` counts output frames. They are identical if they depend only on the identical input frames.
+        identical_frames = max(math.ceil((identical_frames - self.lookback) / self.stride), 0)
         output_frames = len(x) // self.stride
-        if self.last is not None and equal > output_frames:  # the identical frames cover this chunk, and `last` too
-            return self.last.expand(output_frames, -1, -1, -1), equal
-        output = self.run(x.contiguous(), past)
-        self.last = output[-1:].clone() if equal else None
-        return output, equal
+        # If the identical frames cover this chunk and `last_output`, nothing needs computing.
+        if self.last_output is not None and identical_frames > output_frames:
+            return self.last_output.expand(output_frames, -1, -1, -1), identical_frames
+        output = self.run(x.contiguous(), past_frames)
+        self.last_output = output[-1:].clone() if identical_frames else None
+        return output, identical_frames
 
 
 class WanEncoder(nn.Module):
@@ -81,14 +82,14 @@ def _encode(layers: Any, video: Float[Tensor, "1 3 T H W"], repeats: Sequence[bo
     """Run diffusers' encoder `layers` over a video. `repeats` is as `find_repeats` returns it."""
     steps = [_layer_of(each) for each in (layers.conv_in, *layers.down_blocks, layers.mid_block)]
     steps.append(_Layer(partial(wan_layers.run_head, layers), wan_layers.LOOKBACK_FRAMES))
-    equal_until = list(accumulate(repeats, lambda count, is_repeat: count + 1 if is_repeat else 1, initial=1))
-    past: FrameCache = {}
+    identical_until = list(accumulate(repeats, lambda count, is_repeat: count + 1 if is_repeat else 1, initial=1))
+    past_frames: FrameCache = {}
     latents: list[Tensor] = []
     for end in range(1, video.shape[2] + 1, FRAMES_PER_LATENT):
         x = rearrange(video[0, :, max(end - FRAMES_PER_LATENT, 0) : end], "c t (h y) (w x) -> t h w (c x y)", x=patch, y=patch)
-        equal_frames = equal_until[end - 1]
+        identical_frames = identical_until[end - 1]
         for step in steps:
-            x, equal_frames = step.advance(x, equal_frames, past)
+            x, identical_frames = step.advance(x, identical_frames, past_frames)
         latents.append(x)
     return wan_layers.as_video(torch.cat(latents))
 
@@ -96,26 +97,26 @@ def _encode(layers: Any, video: Float[Tensor, "1 3 T H W"], repeats: Sequence[bo
 def _layer_of(module: nn.Module) -> _Layer:
     """Describe a module in which only the last convolution may have a stride."""
     causal = [each for each in module.modules() if isinstance(each, nn.Conv3d)]
-    reach = sum(each.kernel_size[0] - 1 for each in causal)
-    return _Layer(partial(RUNS[type(module).__name__], module), reach, math.prod(each.stride[0] for each in causal))
+    lookback = sum(each.kernel_size[0] - 1 for each in causal)
+    return _Layer(partial(RUNS[type(module).__name__], module), lookback, math.prod(each.stride[0] for each in causal))
 
 
-def _run_downsampler(layer: Any, x: Chunk, past: FrameCache) -> Chunk:
+def _run_downsampler(layer: Any, x: Chunk, past_frames: FrameCache) -> Chunk:
     x = layer.resample(x.movedim(-1, 1)).movedim(1, -1)
     if layer.mode != "downsample3d":
         return x
-    before = past.get(layer)
-    past[layer] = x[-1:].clone()
+    before = past_frames.get(layer)
+    past_frames[layer] = x[-1:].clone()
     if before is None:
         return x
     return convolve_frames(torch.cat([before, x]), layer.time_conv.weight, stride=2).add_(layer.time_conv.bias)
 
 
-def _run_level(level: Any, x: Chunk, past: FrameCache) -> Chunk:
+def _run_level(level: Any, x: Chunk, past_frames: FrameCache) -> Chunk:
     shortcut = wan_layers.as_chunk(level.avg_shortcut(wan_layers.as_video(x)))
     for block in level.resnets:
-        x = wan_layers.run_residual(block, x, past)
-    return (x if level.downsampler is None else _run_downsampler(level.downsampler, x, past)) + shortcut
+        x = wan_layers.run_residual(block, x, past_frames)
+    return (x if level.downsampler is None else _run_downsampler(level.downsampler, x, past_frames)) + shortcut
 
 
 RUNS: dict[str, Callable[[Any, Chunk, FrameCache], Chunk]] = {

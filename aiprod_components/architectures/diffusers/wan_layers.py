@@ -34,20 +34,20 @@ def put_channels_last(network: nn.Module) -> None:
             layer.weight.data = layer.weight.movedim(1, -1).contiguous().movedim(-1, 1)
 
 
-def run_convolution(layer: Any, x: Chunk, past: FrameCache) -> Chunk:
+def run_convolution(layer: Any, x: Chunk, past_frames: FrameCache) -> Chunk:
     """Run a causal convolution that has no norm before it."""
-    joined = torch.cat([_take_cached_frames(layer, x, past), x])
-    past[layer] = joined[-LOOKBACK_FRAMES:].clone()
+    joined = torch.cat([_take_cached_frames(layer, x, past_frames), x])
+    past_frames[layer] = joined[-LOOKBACK_FRAMES:].clone()
     return convolve_frames(joined, layer.weight).add_(layer.bias)
 
 
-def run_residual(block: Any, x: Chunk, past: FrameCache) -> Chunk:
+def run_residual(block: Any, x: Chunk, past_frames: FrameCache) -> Chunk:
     """Run a residual block.
 
     The two convolutions run without their biases. Each bias is added by the fused kernel that runs next.
     """
-    hidden = _activate_and_convolve(block.norm1, block.conv1, x, past)
-    hidden = _activate_and_convolve(block.norm2, block.conv2, hidden, past, bias=block.conv1.bias)
+    hidden = _activate_and_convolve(block.norm1, block.conv1, x, past_frames)
+    hidden = _activate_and_convolve(block.norm2, block.conv2, hidden, past_frames, bias=block.conv1.bias)
     if isinstance(block.conv_shortcut, nn.Conv3d):
         x = run_pointwise(block.conv_shortcut, x)
     return add_shortcut(hidden, block.conv2.bias, x)
@@ -61,26 +61,26 @@ def run_pointwise(layer: Any, x: Chunk) -> Chunk:
     return F.linear(x, layer.weight.flatten(1), layer.bias)
 
 
-def run_middle(block: Any, x: Chunk, past: FrameCache) -> Chunk:
-    x = run_residual(block.resnets[0], x, past)
+def run_middle(block: Any, x: Chunk, past_frames: FrameCache) -> Chunk:
+    x = run_residual(block.resnets[0], x, past_frames)
     x = as_chunk(block.attentions[0](as_video(x))).contiguous()
-    return run_residual(block.resnets[1], x, past)
+    return run_residual(block.resnets[1], x, past_frames)
 
 
-def run_head(network: Any, x: Chunk, past: FrameCache) -> Chunk:
+def run_head(network: Any, x: Chunk, past_frames: FrameCache) -> Chunk:
     """Run the last norm and convolution of an encoder or a decoder. The result is in float32."""
-    return _activate_and_convolve(network.norm_out, network.conv_out, x, past) + network.conv_out.bias.float()
+    return _activate_and_convolve(network.norm_out, network.conv_out, x, past_frames) + network.conv_out.bias.float()
 
 
-def _activate_and_convolve(norm: Any, layer: Any, x: Chunk, past: FrameCache, *, bias: Tensor | None = None) -> Chunk:
+def _activate_and_convolve(norm: Any, layer: Any, x: Chunk, past_frames: FrameCache, *, bias: Tensor | None = None) -> Chunk:
     """Run norm, SiLU and a convolution, whose bias the caller adds. `bias` is one that `x` still lacks."""
-    is_first_frame = layer not in past and len(x) == 1
+    is_first_frame = layer not in past_frames and len(x) == 1
     bias = x.new_zeros(x.shape[-1]) if bias is None else bias
-    joined, past[layer] = activate_frames(x, bias, norm.gamma.flatten(), _take_cached_frames(layer, x, past))
+    joined, past_frames[layer] = activate_frames(x, bias, norm.gamma.flatten(), _take_cached_frames(layer, x, past_frames))
     if is_first_frame:  # the other weights would meet only zeros
         return convolve_frames(joined[LOOKBACK_FRAMES:], layer.weight[:, :, LOOKBACK_FRAMES:])
     return convolve_frames(joined, layer.weight)
 
 
-def _take_cached_frames(layer: nn.Module, x: Chunk, past: FrameCache) -> Chunk:
-    return past.pop(layer) if layer in past else x.new_zeros(LOOKBACK_FRAMES, *x.shape[1:])
+def _take_cached_frames(layer: nn.Module, x: Chunk, past_frames: FrameCache) -> Chunk:
+    return past_frames.pop(layer) if layer in past_frames else x.new_zeros(LOOKBACK_FRAMES, *x.shape[1:])

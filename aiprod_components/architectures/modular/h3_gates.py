@@ -36,7 +36,7 @@ class Gates:
             shapes[f"transformer_blocks.{number}.attn.{GATE_LAYER}.weight"] = tuple(gate.weight.shape)
         return shapes
 
-    def fit[T: Tensor](self, network: nn.Module, stored: Mapping[str, T]) -> dict[str, T]:
+    def add_for_loading[T: Tensor](self, network: nn.Module, stored: Mapping[str, T]) -> dict[str, T]:
         """Make the network and its checkpoint match: add the gates, and return those of the `stored` tensors that are to be loaded.
 
         Raises CheckpointError if the checkpoint lacks a needed gate, or if it has unneeded gates and `may_drop` is false.

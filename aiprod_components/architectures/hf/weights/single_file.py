@@ -125,7 +125,7 @@ def _fitted[T: Tensor](tensors: dict[str, T], network: nn.Module, file: Path, pa
     """Return a file's tensors under the network's names. Raises CheckpointError unless they are its weights."""
     named = _translate(tensors, file, part, type(network).__name__, known=network.state_dict())
     if extension is not None:
-        named = extension.fit(network, named)
+        named = extension.add_for_loading(network, named)
     expected = network.state_dict()
     tensors = {key: tensor for key, tensor in named.items() if key in expected or not UNUSED_GATE_LAYERS.search(key)}
     if error := _misfit({key: tuple(getattr(each, "quant_shape", each.shape)) for key, each in tensors.items()}, expected):

@@ -33,7 +33,7 @@ IN_A_BLOCK = re.compile(r"\.\d+\.")  # matches the names of weights inside numbe
 class Extension(Protocol):
     """Extra linear layers that a checkpoint has, but the network's class lacks."""
 
-    def fit[T: Tensor](self, network: nn.Module, stored: Mapping[str, T]) -> dict[str, T]:
+    def add_for_loading[T: Tensor](self, network: nn.Module, stored: Mapping[str, T]) -> dict[str, T]:
         """Add the layers to `network`, which has no weights yet. Raises CheckpointError.
 
         Return the checkpoint's tensors (`stored`) under the names that the network uses.
@@ -62,7 +62,7 @@ def open_network(
         return open_encoder(tensors, part, kind, path=part, dtype=dtype, used_submodule=used_submodule)
     network = build_empty(part, kind, dtype=dtype)
     if extension is not None:
-        tensors = extension.fit(network, tensors)
+        tensors = extension.add_for_loading(network, tensors)
     # If the tensors' names or shapes do not match the network, fall back to diffusers' own loader.
     return _match_by_names(tensors, network, dtype=dtype) or as_lazy_network(
         load_network(part, kind, dtype=dtype, used_submodule=used_submodule)

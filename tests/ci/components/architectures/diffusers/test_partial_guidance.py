@@ -107,7 +107,7 @@ def test_every_wan_follows_its_own_pipeline_with_the_second_passes_replaced(name
     if kind.image_pipeline is not None and name != "wan-vace":
         arguments["image"] = pattern(served.side)
         fields["input_reference"] = sent(arguments["image"])
-    if "last_frame" in kind.needs:
+    if "last_frame" in kind.required_fields:
         arguments["last_image"] = pattern(served.side, shift=90)
         fields["last_frame"] = sent(arguments["last_image"])
     with register_module_forward_hook(replace_second):

@@ -79,7 +79,7 @@ def check_resuming(served, denoiser, **fields):
     while state.done < state.total:
         state = denoiser.resume(denoiser.start(call), stored(denoiser.save_checkpoint(state)))
         (state,) = denoiser.step([OffloadedState(state).restore()])
-    assert not state.cached, "nothing is remembered that no step needs"
+    assert not state.block_cache, "nothing is remembered that no step needs"
     return distance(latents_in(denoiser.finish(state)), drawn(served.stages["denoiser"], call))
 
 

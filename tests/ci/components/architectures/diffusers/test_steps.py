@@ -131,7 +131,7 @@ def test_with_a_cache_a_request_goes_on_from_each_stored_state_as_uninterrupted(
     state = denoiser.start(call)
     while state.done < state.total:
         resumed = denoiser.resume(denoiser.start(call), stored(denoiser.save_checkpoint(state)))
-        assert resumed.done == state.done and resumed.cached.keys() == state.cached.keys()
+        assert resumed.done == state.done and resumed.block_cache.keys() == state.block_cache.keys()
         (state,) = denoiser.step([OffloadedState(resumed).restore()])
     assert torch.equal(latents_in(denoiser.finish(state)), drawn(denoiser, call))
 
@@ -143,8 +143,8 @@ def test_the_cache_adds_what_the_skipped_blocks_added(name, folder_of):
     denoiser = served.stages["denoiser"]
     begun = denoiser.start(draft_of(served))
     (first,) = denoiser.step([begun])
-    (again,) = denoiser.step([type(begun)(**vars(begun) | {"cached": first.cached, "pass_inputs": first.pass_inputs})])
-    assert all(again.cached[place] is computed for place, computed in first.cached.items())
+    (again,) = denoiser.step([type(begun)(**vars(begun) | {"block_cache": first.block_cache, "pass_inputs": first.pass_inputs})])
+    assert all(again.block_cache[place] is computed for place, computed in first.block_cache.items())
     assert distance(again.carried["stepped"][0], first.carried["stepped"][0]) < ROUNDING
 
 

@@ -87,7 +87,7 @@ class Apart:
             pipeline.guider = pipeline.guider.new(guidance_scale=request.guidance_scale)
         arguments = {
             **asdict(request),
-            scale: request.guidance_scale + self.family.kind.unguided - 1,
+            scale: request.guidance_scale + self.family.kind.unguided_scale - 1,
             "image": image_for(request),
             **more,
         }
