@@ -36,7 +36,7 @@ class BlockResiduals:
 class TokenShards(Protocol):
     """Shards the first stream's tokens across ranks, for sequence parallelism."""
 
-    def of(self, whole: Tensor, *, dim: int) -> Tensor: ...  # returns this rank's shard
+    def local_shard(self, whole: Tensor, *, dim: int) -> Tensor: ...  # returns this rank's shard
 
     def all_tokens(self, x: Tensor) -> Tensor: ...  # gathers the shards of all ranks
 
@@ -110,7 +110,7 @@ class BlockRunner:
         return [row for row, near in zip(known, is_near.cpu().tolist(), strict=True) if near]
 
     def _own_shard(self, added: Streams) -> Streams:
-        return added if self._shards is None else (self._shards.of(added[0], dim=1), *added[1:])
+        return added if self._shards is None else (self._shards.local_shard(added[0], dim=1), *added[1:])
 
     def _gathered(self, added: Streams) -> Streams:
         return added if self._shards is None else (self._shards.all_tokens(added[0]), *added[1:])

@@ -50,7 +50,7 @@ def table_rows() -> Iterator[list[str]]:
 
 def roundings(weight: Tensor, pair: LowRank) -> dict[str, Callable[[], tuple[Tensor, Tensor]]]:
     """Return the ways to fuse a layer into float8. The refiner's is stochastic where the nearest number would erase the change."""
-    fusion = Fusion(["0"], lambda _: pair, weight.device, lora="random")
+    fusion = Fusion(["0"], lambda _: pair, weight.device, lora_id="random")
     return {
         "nearest": lambda: quantize_weight(fusion.fuse("0", weight)),
         "the refiner's": lambda: fusion.fuse_in_float8("0", weight),

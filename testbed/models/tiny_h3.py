@@ -101,7 +101,7 @@ def write_h3(folder: Path) -> Path:
     with torch.random.fork_rng(devices=[]):
         torch.manual_seed(0)
         for name, kind in H3.networks.items():
-            network: Any = build_network(*kind, sizes=TINY[name], dtype=torch.float32)
+            network: Any = build_network(*kind, config_values=TINY[name], dtype=torch.float32)
             for weight in network.parameters():
                 if not weight.any():  # or its branch would not count
                     weight.normal_(std=0.1)

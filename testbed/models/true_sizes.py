@@ -194,7 +194,7 @@ def _parts_of(model: str) -> Parts:
 
 def _build(kind: tuple[str, str], sizes: Sizes) -> nn.Module:
     with torch.device("meta"):
-        return build_network(*kind, sizes=sizes, dtype=torch.bfloat16)
+        return build_network(*kind, config_values=sizes, dtype=torch.bfloat16)
 
 
 def _write_part(network: Any, part: Path, sparse: SparseWan | None = None) -> None:

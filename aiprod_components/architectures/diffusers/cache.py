@@ -58,7 +58,7 @@ def running_blocks(runner: BlockRunner, transformer: Any, layout: TransformerLay
         elif not runner.is_inactive and not runner.threshold:
             # An active runner without a threshold follows planned skips (MagCache). It caches this pass for a later step.
             routes.enter_context(intercept_blocks(block_lists(layout.early_blocks), early.record))
-        routes.enter_context(route_to_runner(runner, block_lists(*layout.blocks), returns=returns, entering=early.restore))
+        routes.enter_context(route_to_runner(runner, block_lists(*layout.blocks), returns=returns, input_to_cache=early.restore))
         yield
 
 

@@ -282,7 +282,7 @@ class DiffusersFamily(FolderFamily):
         return self.kind.pipeline.template_tokens
 
     def changeable_shapes(self, name: str) -> Shapes:
-        return self._lora_reader.known
+        return self._lora_reader.layer_shapes
 
     @cached_property
     def _lora_reader(self) -> LoraReader:

@@ -87,11 +87,11 @@ class LoraReader(LibraryLoraReader):
     @cached_property
     def _names(self) -> LayerNames:
         if self.loader in WAN_LOADERS:
-            aliases = {wan_name(name): name for name in self.known} | VSA.aliases(self.known) | SLA.aliases(self.known)
-            return LayerNames(self.known, aliases, optional=OPTIONAL_WAN_LAYERS)
-        of_z_image = {name.replace("attention.to_out.0", "attention.out"): name for name in self.known}
-        return LayerNames(self.known, of_z_image | {own: own for own in self.original.layers(self.known)})
+            aliases = {wan_name(name): name for name in self.layer_shapes} | VSA.aliases(self.layer_shapes) | SLA.aliases(self.layer_shapes)
+            return LayerNames(self.layer_shapes, aliases, optional=OPTIONAL_WAN_LAYERS)
+        of_z_image = {name.replace("attention.to_out.0", "attention.out"): name for name in self.layer_shapes}
+        return LayerNames(self.layer_shapes, of_z_image | {own: own for own in self.original_names.layers(self.layer_shapes)})
 
 
-def make_lora_reader(known: Shapes, loader: str | None) -> LoraReader:
-    return LoraReader(known, loader, OriginalNames(FLUX_NAMES if loader == FLUX_LOADER else {}))
+def make_lora_reader(layer_shapes: Shapes, loader: str | None) -> LoraReader:
+    return LoraReader(layer_shapes, loader, OriginalNames(FLUX_NAMES if loader == FLUX_LOADER else {}))

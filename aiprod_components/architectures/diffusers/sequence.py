@@ -51,18 +51,18 @@ def shard_tokens(transformer: Any, group: dist.ProcessGroup) -> Shards:
         timestep = kwargs["timestep"]  # usually one per video, which needs no sharding; Wan 2.2 5B has one per token
         if timestep.ndim != 2:
             return args, kwargs
-        return args, kwargs | {"timestep": shards.of(timestep, dim=1)}
+        return args, kwargs | {"timestep": shards.local_shard(timestep, dim=1)}
 
     # After the patch embedding: keep this rank's tokens. Their number is `s`.
     def own_tokens(_: nn.Module, __: Any, grid: Float[Tensor, "B C T H W"]) -> Float[Tensor, "B C s"]:
         tokens = grid.flatten(2)
         # VACE's control video may have fewer tokens than the video. Pad it to the full number before sharding.
-        return shards.of(F.pad(tokens, (0, sum(shards.sizes) - tokens.shape[2])), dim=2)
+        return shards.local_shard(F.pad(tokens, (0, sum(shards.sizes) - tokens.shape[2])), dim=2)
 
     # `prepend` makes this hook run before the hook in `hf/equal_timesteps.py`, which merges equal timesteps.
     transformer.register_forward_pre_hook(divide, with_kwargs=True, prepend=True)
     # Shard the rotary embedding like the tokens, and gather all tokens again after the last layer.
-    transformer.rope.register_forward_hook(lambda _, __, rotation: tuple(shards.of(part, dim=1) for part in rotation))
+    transformer.rope.register_forward_hook(lambda _, __, rotation: tuple(shards.local_shard(part, dim=1) for part in rotation))
     transformer.proj_out.register_forward_hook(lambda _, __, output: shards.all_tokens(output))
     for name, module in transformer.named_modules():
         if name.endswith("patch_embedding"):

@@ -28,7 +28,7 @@ def fuse_blocks(transformer: Any) -> None:
         if hasattr(layer, "processor"):
             layer.set_processor(WanAttention())
     # Embed a timestep once for all tokens that share it. The transformer's last norm reads the embedder's output 0.
-    group_timesteps(transformer, transformer.condition_embedder, for_last_norm=0)
+    group_timesteps(transformer, transformer.condition_embedder, last_norm_output=0)
 
 
 def project_padding_once(transformer: Any) -> None:

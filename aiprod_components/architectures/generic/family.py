@@ -124,7 +124,7 @@ class GenericFamily(FolderFamily):
         return LibraryLoraReader(known, self.description.lora_loader)
 
     def changeable_shapes(self, name: str) -> Shapes:
-        return self._lora_reader.known
+        return self._lora_reader.layer_shapes
 
     def read_lora(self, file: Path) -> Layout:
         return self._lora_reader.layout(file)

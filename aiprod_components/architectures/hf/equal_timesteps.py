@@ -12,10 +12,10 @@ from jaxtyping import Float
 from torch import Tensor, nn
 
 
-def group_timesteps(transformer: nn.Module, embedder: nn.Module, *, for_last_norm: int) -> None:
+def group_timesteps(transformer: nn.Module, embedder: nn.Module, *, last_norm_output: int) -> None:
     """Install hooks that reduce the per-token timesteps of each forward pass to one timestep per group of tokens.
 
-    `embedder` is the timestep embedder, which returns a tuple. `for_last_norm` is the index of the output that the
+    `embedder` is the timestep embedder, which returns a tuple. `last_norm_output` is the index of the output that the
     last norm reads. That output is expanded to one row per token again.
     """
     repeats = 1  # how often the last norm's rows must be repeated in the current pass
@@ -34,7 +34,7 @@ def group_timesteps(transformer: nn.Module, embedder: nn.Module, *, for_last_nor
     def repeat(_: nn.Module, __: Any, results: tuple[Any, ...]) -> tuple[Any, ...]:
         repeated = list(results)
         if repeats > 1:
-            repeated[for_last_norm] = results[for_last_norm].repeat_interleave(repeats, dim=-2)
+            repeated[last_norm_output] = results[last_norm_output].repeat_interleave(repeats, dim=-2)
         return tuple(repeated)
 
     transformer.register_forward_pre_hook(group, with_kwargs=True)

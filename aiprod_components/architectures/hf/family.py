@@ -154,9 +154,9 @@ class FolderFamily(Family):
             stay_quantized := find_quantized(header, name, self.file_adapter_of(name)).values()
         ):  # not the file's size: it may hold other networks
             whole = sum(weight.nbytes for weight in self.outline(name).parameters())
-            replaced = sum(each.numbers for each in stay_quantized) * self.dtype_of(name).itemsize
+            replaced = sum(each.elements for each in stay_quantized) * self.dtype_of(name).itemsize
             wide = max(whole - replaced, 0)  # a larger model's file is refused only by `load`
-            return wide + sum(each.size for each in stay_quantized)
+            return wide + sum(each.nbytes for each in stay_quantized)
         if (file := self.single_file(name)) is None or not self.is_gguf(name):
             return None
         return Path(file).stat().st_size if (named := find_name(file)) is None else named.sizes[""]

@@ -34,26 +34,26 @@ class Residual:
     def __init__(self, tokens: Tensor, groups: Tensor | None = None) -> None:
         self._tokens = tokens
         self._groups = groups
-        self._waiting: tuple[Tensor, Tensor | None] | None = None  # the update and gate that are not added yet
+        self._deferred: tuple[Tensor, Tensor | None] | None = None  # the update and gate that are not added yet
 
     def add(self, update: Tensor, gate: Tensor | None = None) -> None:
         """Add `gate * update` to the stream. The sum is computed by the next call of `normalized` or `total`."""
         self.total()  # first add the previous update, if it is still deferred
-        self._waiting = update, gate
+        self._deferred = update, gate
 
     def normalized(self, norm: Norm) -> Tensor:
         """Return the normalized stream, after adding any deferred update in the same kernel."""
-        if self._waiting is None:
+        if self._deferred is None:
             return normalize(self._tokens, norm, self._groups)
-        self._tokens, normalized = add_and_normalize(self._tokens, *self._waiting, norm, self._groups)
-        self._waiting = None
+        self._tokens, normalized = add_and_normalize(self._tokens, *self._deferred, norm, self._groups)
+        self._deferred = None
         return normalized
 
     def total(self) -> Tensor:
         """Return the stream with all updates added."""
-        if self._waiting is not None:
-            self._tokens = add_gated(self._tokens, *self._waiting, self._groups)
-            self._waiting = None
+        if self._deferred is not None:
+            self._tokens = add_gated(self._tokens, *self._deferred, self._groups)
+            self._deferred = None
         return self._tokens
 
 

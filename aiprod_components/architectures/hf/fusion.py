@@ -38,19 +38,19 @@ class Fusion:
     """A LoRA that is to be added to a network's weights.
 
     `layers` names the layers that the LoRA changes. `read(layer)` returns the low-rank factors for a layer. They are
-    added to the weights on `device`. `lora` is a string that identifies the LoRA's content.
+    added to the weights on `device`. `lora_id` identifies the LoRA's content.
     """
 
     layers: Collection[str]
     read: Callable[[str], LowRank]
     device: torch.device
-    lora: str
+    lora_id: str
 
     @property
-    def origin(self) -> str:
+    def cache_key(self) -> str:
         """The cache key of the fused weights. It includes the GPU's model name, since GPUs round sums differently."""
         kind = torch.cuda.get_device_name(self.device) if self.device.type == "cuda" else self.device.type
-        return f"{self.lora} {kind}"
+        return f"{self.lora_id} {kind}"
 
     def fuse(self, layer: str, weight: Tensor) -> Tensor:
         """Return a layer's weight with the LoRA added, in RAM."""

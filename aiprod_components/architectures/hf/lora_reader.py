@@ -41,14 +41,14 @@ FACTOR_KEY = re.compile(r"\.((?P<down>lora_A|lora_down|down)|lora_B|lora_up|up)(
 class LibraryLoraReader:
     """Reads LoRAs for one transformer. Its methods raise CheckpointError.
 
-    `known` maps the names of the transformer's weights to their shapes.
+    `layer_shapes` maps the names of the transformer's weights to their shapes.
     `loader` is the name of diffusers' LoRA loader class for this transformer.
-    `original` maps diffusers' layer names to the names in the model's original code.
+    `original_names` maps diffusers' layer names to the names in the model's original code.
     """
 
-    known: Shapes
+    layer_shapes: Shapes
     loader: str | None
-    original: OriginalNames = NO_OTHER_NAMES
+    original_names: OriginalNames = NO_OTHER_NAMES
 
     def layout(self, file: Path) -> Layout:
         """Return which layers the file changes, and which of its tensors are skipped, without reading any weights."""
@@ -89,13 +89,15 @@ class LibraryLoraReader:
     def _direct(self, file: Path) -> Layout | None:
         """Return the layout of a file that needs no translation by diffusers."""
         with suppress(CheckpointError):
-            layout = self.original.translate(read_layout(file, self._names), known=self.known, stored=TensorFile(file).shapes)
-            return layout if layout.layers.keys() <= self.known.keys() else None
+            layout = self.original_names.translate(
+                read_layout(file, self._names), layer_shapes=self.layer_shapes, file_shapes=TensorFile(file).shapes
+            )
+            return layout if layout.layers.keys() <= self.layer_shapes.keys() else None
         return None
 
     @cached_property
     def _names(self) -> LayerNames:
-        return LayerNames(self.known, {own: own for own in self.original.layers(self.known)})
+        return LayerNames(self.layer_shapes, {own: own for own in self.original_names.layers(self.layer_shapes)})
 
     def _convert_with_diffusers(self, file: Path, tensors: "Mapping[str, Tensor]") -> "tuple[Layout, Mapping[str, Tensor]]":
         if self.loader is None:

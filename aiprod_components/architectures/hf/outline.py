@@ -15,8 +15,8 @@ from torch import nn
 from aiprod_components.architectures.hf.networks import attention_of, network_class
 from aiprod_components.architectures.hf.placement import is_encoder
 
-Sizes = Mapping[str, Any]  # a network's constructor arguments
-NO_SIZES: Sizes = {}
+ConfigValues = Mapping[str, Any]  # a network's constructor arguments
+NO_CONFIG_VALUES: ConfigValues = {}
 SLA_CONFIG_KEYS = {"attention_type", "sla_topk"}  # config keys that the model TurboWan adds for its sparse attention, SLA
 # Dequantizing a weight takes memory for this many temporary copies. That holds for GGUF, and for ComfyUI's INT8 with
 # rotated columns ("ConvRot").
@@ -26,12 +26,14 @@ DEQUANTIZED_COPIES = 2
 warnings.filterwarnings("ignore", r"`torch\.nn\.utils\.weight_norm` is deprecated", FutureWarning)
 
 
-def build_network(library: str, kind: str, *, folder: Path | None = None, sizes: Sizes = NO_SIZES, dtype: torch.dtype) -> nn.Module:
-    """Build a network from the config in `folder`, or without a folder from the constructor arguments `sizes`.
+def build_network(
+    library: str, class_name: str, *, folder: Path | None = None, config_values: ConfigValues = NO_CONFIG_VALUES, dtype: torch.dtype
+) -> nn.Module:
+    """Build a network from the config in `folder`, or without a folder from `config_values`.
 
-    `library` is the package, such as "diffusers" or "transformers", and `kind` is the name of the network's class.
+    `library` is the package, such as "diffusers" or "transformers".
     """
-    cls = network_class(library, kind)
+    cls = network_class(library, class_name)
     default_dtype = torch.get_default_dtype()
     torch.set_default_dtype(dtype)
     try:
@@ -39,11 +41,11 @@ def build_network(library: str, kind: str, *, folder: Path | None = None, sizes:
             config_class = cls.config_class
             attention = {"attn_implementation": attention_of(cls)}
             if folder is None:
-                built = cls(config_class(**sizes, **attention))
+                built = cls(config_class(**config_values, **attention))
             else:
                 built = cls(config_class.from_pretrained(folder, local_files_only=True, **attention))
         else:
-            built = cls(**sizes) if folder is None else build_from_config(cls, folder)
+            built = cls(**config_values) if folder is None else build_from_config(cls, folder)
     finally:
         torch.set_default_dtype(default_dtype)
     # Give each weight the dtype that loading would give it. Diffusers loads the layers in `_keep_in_fp32_modules` in
@@ -59,14 +61,14 @@ def build_network(library: str, kind: str, *, folder: Path | None = None, sizes:
     return built.eval().requires_grad_(False)
 
 
-def build_from_config(kind: Any, folder: Path) -> Any:
-    """Build a network of the diffusers class `kind` from the config in `folder`.
+def build_from_config(cls: Any, folder: Path) -> Any:
+    """Build a network of the diffusers class `cls` from the config in `folder`.
 
     TurboWan's extra keys are left out, because diffusers would warn about them. Our family reads these keys itself.
     """
-    config = kind.load_config(folder, local_files_only=True)
+    config = cls.load_config(folder, local_files_only=True)
     own = SLA_CONFIG_KEYS if config.keys() >= SLA_CONFIG_KEYS else ()
-    return kind.from_config({key: value for key, value in config.items() if key not in own})
+    return cls.from_config({key: value for key, value in config.items() if key not in own})
 
 
 def as_quantized(network: Any, size: int | None) -> nn.Module:
@@ -77,15 +79,15 @@ def as_quantized(network: Any, size: int | None) -> nn.Module:
     if size is None:
         return network
 
-    def widen(layer: Any, *_: Any) -> None:
+    def allocate_dequantized(layer: Any, *_: Any) -> None:
         layer.weight.new_empty(DEQUANTIZED_COPIES * layer.weight.numel())
 
-    head = network.get_output_embeddings() if is_encoder(network) else None  # which stays wide
+    head = network.get_output_embeddings() if is_encoder(network) else None  # the head is not quantized
     for layer in network.modules():
         for key, weight in list(layer.named_parameters(recurse=False)):
             layer.register_parameter(key, nn.Parameter(weight.new_empty(()).expand(weight.shape), requires_grad=False))
         if isinstance(layer, nn.Linear) and layer is not head:
-            layer.register_forward_hook(widen)
+            layer.register_forward_hook(allocate_dequantized)
     network.register_buffer("quantized", torch.empty(size, dtype=torch.uint8, device="meta"))
     network.hf_quantizer = "outlined"  # by which placement knows that float8 does not apply
     return network

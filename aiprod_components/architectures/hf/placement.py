@@ -1,7 +1,7 @@
 """Move a loaded network to its device, applying the options `precision` (FP8) and `offload`.
 
 With `precision: float8`, weights are stored in FP8, but are converted back for each matmul. With `float8_products`, the matmuls
-of the transformer's blocks run in FP8 too. Some layers are exempt from quantization; they "stay wide", in their original dtype.
+of the transformer's blocks run in FP8 too. Some layers are exempt from quantization, and keep their original dtype.
 
 With `offload: group`, weights stay in RAM and are copied to the GPU as they are needed. `offload: conditioning` offloads only
 what a video needs once, such as the text encoder.
@@ -78,35 +78,35 @@ def quantize_layers(network: nn.Module, precision: str | None) -> None:
 
 
 def layers_to_quantize(network: nn.Module, precision: str | None) -> dict[str, type[Float8Linear]]:
-    """Return the paths of the linear layers that a precision has yet to narrow, each with its new class."""
+    """Return the paths of the linear layers that a precision has yet to quantize, each with its new class."""
     if _is_quantized(network):
         return {}
     if precision == FLOAT8_PRODUCTS and not is_encoder(network):
-        return dict.fromkeys(_multiplied_layers(network), Float8Linear)
+        return dict.fromkeys(_fp8_matmul_layers(network), Float8Linear)
     if precision in (FLOAT8, FLOAT8_PRODUCTS):
-        return dict.fromkeys(_widened_layers(network), DequantizingLinear)
+        return dict.fromkeys(_fp8_storage_layers(network), DequantizingLinear)
     return {}
 
 
 def _is_quantized(network: nn.Module) -> bool:
-    """Return whether a network is in GGUF, int8 or NVFP4. Its file has chosen which layers stay wide."""
+    """Return whether a network is in GGUF, int8 or NVFP4. Its file has chosen which layers are not quantized."""
     has_quantizer = getattr(network, "hf_quantizer", None) is not None
     return has_quantizer or any(isinstance(layer, QuantizedLinear) for layer in network.modules())
 
 
-def _multiplied_layers(transformer: nn.Module) -> list[str]:
+def _fp8_matmul_layers(transformer: nn.Module) -> list[str]:
     """Return the linear layers of a transformer's blocks that a GPU can multiply in float8."""
     found: list[str] = []
     for name, block in blocks_of(transformer).items():
         for path, layer in block.named_modules(prefix=name):
-            if type(layer) is not nn.Linear or stays_wide(transformer, path):
+            if type(layer) is not nn.Linear or is_exempt_from_fp8(transformer, path):
                 continue
             if layer.in_features % FP8_DIM_MULTIPLE == 0 and layer.out_features % FP8_DIM_MULTIPLE == 0:
                 found.append(path)
     return found
 
 
-def stays_wide(transformer: Any, path: str) -> bool:
+def is_exempt_from_fp8(transformer: Any, path: str) -> bool:
     """Return whether diffusers declares a layer of a transformer unfit for float8."""
     from diffusers.hooks.layerwise_casting import DEFAULT_SKIP_MODULES_PATTERN
 
@@ -119,25 +119,25 @@ def is_encoder(network: nn.Module) -> bool:
     return hasattr(network, "get_output_embeddings")
 
 
-def _widened_layers(network: nn.Module) -> list[str]:
-    """Return the linear layers that `precision: float8` narrows in a transformer or a text encoder."""
-    wide = _wide_in_encoder(network) if is_encoder(network) else _wide_in_transformer(network)
-    inside = tuple(f"{path}." for path in wide)
+def _fp8_storage_layers(network: nn.Module) -> list[str]:
+    """Return the linear layers that `precision: float8` quantizes in a transformer or a text encoder."""
+    exempt = _exempt_in_encoder(network) if is_encoder(network) else _exempt_in_transformer(network)
+    inside = tuple(f"{path}." for path in exempt)
     linear = [path for path, layer in network.named_modules() if type(layer) is nn.Linear]
     return [path for path in linear if not f"{path}.".startswith(inside)]
 
 
-def _wide_in_transformer(transformer: Any) -> list[str]:
+def _exempt_in_transformer(transformer: Any) -> list[str]:
     """Return the layers that diffusers declares unfit, and the one that tells pipelines the network's dtype."""
     in_float32 = transformer._keep_in_fp32_modules or ()
     names = (name for name, _ in transformer.named_parameters())
     first = next(name for name in names if not any(part in name for part in in_float32))
-    declared = [path for path, _ in transformer.named_modules() if stays_wide(transformer, path)]
+    declared = [path for path, _ in transformer.named_modules() if is_exempt_from_fp8(transformer, path)]
     return [first.rpartition(".")[0], *declared]
 
 
-def _wide_in_encoder(encoder: Any) -> list[str]:
-    """Return the layers of a text encoder that must stay wide, beside its embeddings.
+def _exempt_in_encoder(encoder: Any) -> list[str]:
+    """Return the layers of a text encoder that must not be quantized, beside its embeddings.
 
     The head may share their weights. The first layer tells pipelines the network's dtype. T5's class declares the last layer of each
     feed-forward, and casts activations to the dtype in which that is stored.

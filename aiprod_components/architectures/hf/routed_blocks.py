@@ -48,28 +48,28 @@ def intercept_blocks(lists: Sequence[RoutedBlocks], call: Callable[..., Any]) ->
 
 
 def route_to_runner(
-    runner: BlockRunner, lists: Sequence[RoutedBlocks], *, returns: Sequence[str], entering: Callable[[Streams], Streams] = tuple
+    runner: BlockRunner, lists: Sequence[RoutedBlocks], *, returns: Sequence[str], input_to_cache: Callable[[Streams], Streams] = tuple
 ) -> AbstractContextManager[None]:
     """Return a context in which `runner` (see `stages/block_cache.py`) skips these blocks or caches their result.
 
     `returns` says what a block returns, in order. For example, (VIDEO_ARGUMENT, AUDIO_ARGUMENT) means the new video
-    tokens and the new audio tokens. `entering` takes the first block's input, and returns the input that the cache
+    tokens and the new audio tokens. `input_to_cache` takes the first block's input, and returns the input that the cache
     should record. The default, `tuple`, leaves the input unchanged.
     """
     if runner.is_inactive:
         return nullcontext()
     block_count = sum(map(len, lists))
-    return intercept_blocks(lists, _BlockCalls(runner, block_count, returns, entering))
+    return intercept_blocks(lists, _BlockCalls(runner, block_count, returns, input_to_cache))
 
 
 class _BlockCalls:
     """Answers a transformer's calls of its blocks. Skipped ones return their input, and only the last one's result counts."""
 
-    def __init__(self, runner: BlockRunner, count: int, returns: Sequence[str], entering: Callable[[Streams], Streams]) -> None:
+    def __init__(self, runner: BlockRunner, count: int, returns: Sequence[str], input_to_cache: Callable[[Streams], Streams]) -> None:
         self._runner = runner
         self._count = count
         self._returns = returns
-        self._entering = entering
+        self._input_to_cache = input_to_cache
         self._streams = [name for name in returns if name != PROMPT_ARGUMENT]  # no layer after the blocks reads the prompt's tokens
         self._called = 0
         self._computes = not runner.is_skipped
@@ -81,7 +81,7 @@ class _BlockCalls:
             tokens = dict(zip(self._returns, (made,) if isinstance(made, Tensor) else made, strict=True))
         self._called += 1
         if self._called == 1:
-            entered = self._entering(self._streams_in(given))
+            entered = self._input_to_cache(self._streams_in(given))
             self._computes = bool(self._runner.choose_rows(entered, self._streams_in(tokens) if self._runner.threshold else entered))
         if self._called == self._count:
             tokens |= zip(self._streams, self._runner.finish(self._streams_in(tokens)), strict=True)

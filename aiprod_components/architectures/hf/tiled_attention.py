@@ -47,15 +47,15 @@ class TiledAttention:
     def __init__(self, sparsity: float) -> None:
         self._sparsity = sparsity
         self._tiles: Tiles | None = None
-        self._before: tuple[int, ...] = ()
+        self._prefix_lengths: tuple[int, ...] = ()
 
-    def begin(self, grid: tuple[int, ...], device: torch.device, *, before: tuple[int, ...] = ()) -> None:
+    def begin(self, grid: tuple[int, ...], device: torch.device, *, prefix_lengths: tuple[int, ...] = ()) -> None:
         """Compute the tiles for the next forward pass. `grid` is the video's size in tokens: (frames, height, width).
 
-        `before` counts the tokens that precede the video's, by kind. For 20 text tokens and then 50 audio tokens, it is (20, 50).
+        `prefix_lengths` counts the tokens that precede the video's, by kind. For 20 text tokens and then 50 audio tokens, it is (20, 50).
         """
-        self._tiles = Tiles(*(each.to(device) for each in _lay_tiles(grid, before)))
-        self._before = before
+        self._tiles = Tiles(*(each.to(device) for each in _lay_tiles(grid, prefix_lengths)))
+        self._prefix_lengths = prefix_lengths
 
     def project(self, attn: Any, tokens: Float[Tensor, "B N W"]) -> tuple[Heads, ...]:
         """Compute each token's gate, which weights the coarse attention. The caller passes it to `attend`, after q, k and v.
@@ -79,13 +79,13 @@ class TiledAttention:
 
     def _attend_densely(self, q: Heads, k: Heads, v: Heads) -> Heads | None:
         """Return the result of the tokens before the video's, if there are any."""
-        if not (count := sum(self._before)):
+        if not (count := sum(self._prefix_lengths)):
             return None
         q, k, v = (each.transpose(1, 2) for each in (q[:, :count], k, v))
         return F.scaled_dot_product_attention(q, k, v).transpose(1, 2)
 
     def _choose(self, queries: Means, keys: Means) -> Int[Tensor, "B H _ _"]:
-        dense = sum(math.ceil(length / KEY_BLOCK) for length in self._before)
+        dense = sum(math.ceil(length / KEY_BLOCK) for length in self._prefix_lengths)
         chosen = choose_blocks(queries, keys[:, :, dense:], count=math.ceil((1 - self._sparsity) * (keys.shape[2] - dense)))
         if not dense:
             return chosen
@@ -98,11 +98,11 @@ def choose_blocks(queries: Means, keys: Means, *, count: int) -> Int[Tensor, "B 
 
 
 @lru_cache(maxsize=8)
-def _lay_tiles(grid: tuple[int, ...], before: tuple[int, ...]) -> Tiles:
+def _lay_tiles(grid: tuple[int, ...], prefix_lengths: tuple[int, ...]) -> Tiles:
     """Each run of other tokens begins a new tile. The tokens of a tile that is not full take the first places of its block."""
     runs: list[Tensor] = []
     first = 0
-    for length in before:
+    for length in prefix_lengths:
         runs.append(torch.arange(first, first + length, device="cpu"))
         first += math.ceil(length / KEY_BLOCK) * KEY_BLOCK
     slots = torch.cat([*runs, first + _slots_of_video(grid)])

@@ -33,7 +33,7 @@ class Shards:
         return self.group.size()
 
     @property
-    def own(self) -> int:
+    def local_size(self) -> int:
         """This rank's number of tokens."""
         return self.sizes[self.group.rank()]
 
@@ -50,7 +50,7 @@ class Shards:
         # A captured CUDA graph is valid only for one group and its shard sizes. So other values must get their own graphs.
         depend_on((id(self.group), *self.sizes))
 
-    def of(self, whole: Tensor, *, dim: int) -> Tensor:
+    def local_shard(self, whole: Tensor, *, dim: int) -> Tensor:
         """Return this rank's shard of a tensor."""
         return whole.split(self.sizes, dim=dim)[self.group.rank()]
 
@@ -71,11 +71,11 @@ class Shards:
     def to_head_shards(self, x: Float[Tensor, "B s H D"]) -> Float[Tensor, "B S h D"]:
         """Exchange this rank's tokens with all heads for all tokens with this rank's heads."""
         parts = rearrange(x, "b s (n h) d -> (n s) b h d", n=self.ranks)
-        return rearrange(_exchange(self.group, parts, sent=[self.own] * self.ranks, received=self.sizes), "s b h d -> b s h d")
+        return rearrange(_exchange(self.group, parts, sent=[self.local_size] * self.ranks, received=self.sizes), "s b h d -> b s h d")
 
     def to_token_shards(self, x: Float[Tensor, "B S h D"]) -> Float[Tensor, "B s H D"]:
         """Exchange all tokens with this rank's heads for this rank's tokens with all heads."""
-        parts = _exchange(self.group, rearrange(x, "b s h d -> s b h d"), sent=self.sizes, received=[self.own] * self.ranks)
+        parts = _exchange(self.group, rearrange(x, "b s h d -> s b h d"), sent=self.sizes, received=[self.local_size] * self.ranks)
         return rearrange(parts, "(n s) b h d -> b s (n h) d", n=self.ranks)
 
     def all_heads(self, x: Float[Tensor, "B T h D"]) -> Float[Tensor, "B T H D"]:

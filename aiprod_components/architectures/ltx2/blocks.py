@@ -43,7 +43,7 @@ def fuse_blocks(transformer: Any) -> None:
             layer.set_processor(LTX2Attention())
     # Embed a timestep once for each group of tokens that share it, instead of once per token.
     # `time_embed` returns a tuple. Item 1 goes to the transformer's last norm, so that item is expanded to a row per token again.
-    group_timesteps(transformer, transformer.time_embed, for_last_norm=1)
+    group_timesteps(transformer, transformer.time_embed, last_norm_output=1)
 
 
 class JointBlock(FusedBlock):

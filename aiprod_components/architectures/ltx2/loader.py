@@ -56,4 +56,4 @@ def _open_fusion(family: LTX2Family, name: str, device: torch.device) -> Fusion 
     # The second is the alphas from the LoRA's config, which may be a separate file that the digest does not cover.
     # `alphas.own` has the alphas that are tensors in the LoRA's file, so the first part covers them already.
     config_alphas = replace(alphas, own={})
-    return Fusion(layout.layers.keys(), read, device, lora=f"{file_id} {config_alphas}")
+    return Fusion(layout.layers.keys(), read, device, lora_id=f"{file_id} {config_alphas}")

@@ -6,7 +6,7 @@ from typing import Any, ClassVar
 import torch
 from torch import Tensor, nn
 
-from aiprod_components.architectures.hf.outline import Sizes, as_quantized, build_network
+from aiprod_components.architectures.hf.outline import ConfigValues, as_quantized, build_network
 from aiprod_components.architectures.hf.weights.conversion import Conversion
 from aiprod_components.architectures.ltx2.family import MAX_TOKENS, LTX2Family
 from aiprod_components.architectures.ltx2.folder import class_of
@@ -15,7 +15,7 @@ from aiprod_components.families.outlined import OutlinedLoras
 from aiprod_components.lora.description import LoraFile
 
 # The config of the text encoder, Gemma 3 12B.
-GEMMA: Sizes = {
+GEMMA: ConfigValues = {
     "text_config": {
         "vocab_size": 262_208,
         "hidden_size": 3840,
@@ -29,7 +29,7 @@ GEMMA: Sizes = {
 }
 # EARLY_VERSION_PARTS describes LTX-2 version 2.0, and LATE_VERSION_PARTS versions 2.3 and 2.5. Each maps a network's name to
 # (library, class, the config values that differ from the class's defaults). The library "ltx2" is `diffusers.pipelines.ltx2`.
-EARLY_VERSION_PARTS: Mapping[str, tuple[str, str, Sizes]] = {
+EARLY_VERSION_PARTS: Mapping[str, tuple[str, str, ConfigValues]] = {
     "text_encoder": ("transformers", "Gemma3ForConditionalGeneration", GEMMA),
     "connectors": ("ltx2", "LTX2TextConnectors", {"rope_type": "split"}),
     "transformer": ("diffusers", "LTX2VideoTransformer3DModel", {"rope_type": "split"}),
@@ -39,10 +39,10 @@ EARLY_VERSION_PARTS: Mapping[str, tuple[str, str, Sizes]] = {
     "latent_upsampler": ("ltx2", "LTX2LatentUpsamplerModel", {}),
 }
 # The config flags that are turned on in the transformer of versions 2.3 and 2.5.
-LATE_VERSION_FLAGS: Sizes = dict.fromkeys(
+LATE_VERSION_FLAGS: ConfigValues = dict.fromkeys(
     ("gated_attn", "audio_gated_attn", "cross_attn_mod", "audio_cross_attn_mod", "perturbed_attn"), True
 )
-LATE_VERSION_PARTS: Mapping[str, tuple[str, str, Sizes]] = {
+LATE_VERSION_PARTS: Mapping[str, tuple[str, str, ConfigValues]] = {
     **EARLY_VERSION_PARTS,
     "connectors": (
         "ltx2",
@@ -104,8 +104,8 @@ class OutlinedLTX2(OutlinedLoras, LTX2Family):
             if self.folder.is_dir():
                 built = build_network(*class_of(self.folder, name), folder=self.part(name), dtype=dtype)
             else:
-                library, kind, sizes = PUBLISHED[self.version.name]["transformer" if name == "transformer_full" else name]
-                built = build_network(library, kind, sizes=sizes, dtype=dtype)
+                library, kind, config_values = PUBLISHED[self.version.name]["transformer" if name == "transformer_full" else name]
+                built = build_network(library, kind, config_values=config_values, dtype=dtype)
         return as_quantized(built, self.quantized_bytes(name))
 
     def tokenizer(self) -> Any:

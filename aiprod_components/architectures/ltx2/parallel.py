@@ -75,8 +75,10 @@ def _shard_arguments(shards: Shards, arguments: dict[str, Any]) -> dict[str, Any
     """Return the transformer's arguments with only this rank's video tokens."""
     tokens = arguments["hidden_states"].shape[1]
     shards.divide(tokens)
-    sharded = {name: shards.of(arguments[name], dim=dim) for name, dim in PER_TOKEN_ARGUMENTS.items() if arguments.get(name) is not None}
+    sharded = {
+        name: shards.local_shard(arguments[name], dim=dim) for name, dim in PER_TOKEN_ARGUMENTS.items() if arguments.get(name) is not None
+    }
     timestep = arguments["timestep"]
     if timestep.ndim == 2:  # one timestep for each token
-        sharded["timestep"] = shards.of(timestep, dim=1)
+        sharded["timestep"] = shards.local_shard(timestep, dim=1)
     return arguments | sharded

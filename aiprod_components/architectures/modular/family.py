@@ -285,7 +285,7 @@ class ModularFamily(FolderFamily):
         return sum(math.prod(shape) for key, shape in self.shapes(name).items() if not unused.match(key))
 
     def changeable_shapes(self, name: str) -> Shapes:
-        return self._lora_reader.known
+        return self._lora_reader.layer_shapes
 
     @cached_property
     def _lora_reader(self) -> LibraryLoraReader:
@@ -295,7 +295,7 @@ class ModularFamily(FolderFamily):
 
     def read_lora(self, file: Path) -> Layout:
         layout = self._lora_reader.layout(file)
-        if self.options.transformer is not None and (error := find_shape_mismatch(layout.shapes, self._lora_reader.known)):
+        if self.options.transformer is not None and (error := find_shape_mismatch(layout.shapes, self._lora_reader.layer_shapes)):
             raise CheckpointError(f"{error}; if the file in the option transformer is pruned, this LoRA may need an unpruned one")
         return layout
 

@@ -43,7 +43,7 @@ class H3Speedups:
         num_audio = len(values["audio_indices"]) - values["num_condition_audio_rows"]
         # Every token that is not text, generated audio or generated video is conditioning.
         num_conditioning = len(values["position_ids"]) - num_text - num_audio - math.prod(grid)
-        sparse.begin(grid, values["position_ids"].device, before=(num_text, num_conditioning, num_audio))
+        sparse.begin(grid, values["position_ids"].device, prefix_lengths=(num_text, num_conditioning, num_audio))
 
     def shard_attention(self, block: Any, shards: Shards) -> None:
         block.attn.set_processor(H3Attention(shards, backend=block.attn.processor._attention_backend))
@@ -55,7 +55,7 @@ class H3Speedups:
         See `H3Block.forward` below.
         """
         time, groups, rotation = arguments
-        return time, shards.of(groups, dim=0), tuple(shards.of(part, dim=0) for part in rotation)
+        return time, shards.local_shard(groups, dim=0), tuple(shards.local_shard(part, dim=0) for part in rotation)
 
 
 class H3Block(FusedBlock):

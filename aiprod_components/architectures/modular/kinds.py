@@ -127,8 +127,8 @@ H3_NAMES = OriginalNames(
         r"^proj_out": "final_layer.video_out",
         r"^audio_proj_out": "final_layer.audio_out",
     },
-    swapped=r"mlp\.fc1$",
-    by_head=r"^(?!base_model\.).*\.default\.weight$",  # DiffSynth's
+    swapped_halves=r"mlp\.fc1$",
+    ordered_by_head=r"^(?!base_model\.).*\.default\.weight$",  # DiffSynth's
 )
 H3_STAGES = {"text_encoder": ("text_encoder",), "audio_decoder": ("audio_vae",), "vae_decoder": ("vae",)}
 H3_TRANSFORMERS = ("transformer", "transformer_ref")

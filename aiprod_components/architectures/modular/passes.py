@@ -92,7 +92,7 @@ class Passes:
     def _compute(self, blocks: Iterator[Any], tokens: Tensor, arguments: tuple[Any, ...]) -> Tensor:
         if (shards := self._shards) is not None:
             shards.divide(tokens.shape[1])
-            tokens = shards.of(tokens, dim=1)
+            tokens = shards.local_shard(tokens, dim=1)
             arguments = self._speedups.shard_arguments(shards, arguments)
         for block in blocks:
             tokens = block(tokens, *arguments)

@@ -90,7 +90,7 @@ def read_weights(lazy_network: LazyNetwork, conversion: Conversion | None, *, or
     others = [each for each in recipes if each.name not in weights]
 
     def key() -> str:
-        fused = conversion.fusion and conversion.fusion.origin
+        fused = conversion.fusion and conversion.fusion.cache_key
         narrowed = {each.name: each.is_float8 for each in others}
         return fingerprint_of({"weights": origin(), "narrowed": narrowed, "fused": fused}, ())
 

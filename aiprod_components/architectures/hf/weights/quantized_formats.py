@@ -1,10 +1,10 @@
 """Validate layers in ComfyUI's quantized formats, INT8 and NVFP4, and open their weights lazily.
 
 A layer stores its quantized values as the tensor `weight`, and its scales as further tensors.
-It also has JSON metadata, called its "mark" here (`_LayerMetadata`). The mark is either the tensor `comfy_quant`, or an
+It also has JSON metadata (`_LayerMetadata`), which is either the tensor `comfy_quant`, or an
 entry of `_quantization_metadata` in the file's header.
 
-The mark names the format. It also says whether the weight's columns were rotated, in groups, before quantization.
+The metadata names the format. It also says whether the weight's columns were rotated, in groups, before quantization.
 ComfyUI calls this rotation ConvRot.
 """
 
@@ -56,7 +56,7 @@ class _LayerMetadata(BaseModel, extra="ignore"):
 
 
 class _FileMetadata(BaseModel, extra="ignore"):
-    """The header's `_quantization_metadata`: a mark for each layer name."""
+    """The header's `_quantization_metadata`: the metadata of each layer, by its name."""
 
     layers: dict[str, _LayerMetadata] = {}
 
@@ -74,29 +74,29 @@ class QuantizedReader:
         Raises CheckpointError for any other format, or a damaged one.
         """
         layer = key.removesuffix(".weight")
-        mark = self._read_mark(layer)
-        if mark.format is None:  # the values alone do not show whether they are rotated, or how they are packed
+        metadata = self._read_metadata(layer)
+        if metadata.format is None:  # the values alone do not show whether they are rotated, or how they are packed
             raise self._error(f"integers or four bits ({key}), and no comfy_quant that names their format")
         formats = {INT8: self._open_int8, NVFP4: self._open_nvfp4}
-        if mark.format not in formats:
-            raise self._error(f"{key} in the format {mark.format[:80]}, which is not read")
-        return formats[mark.format](key, stored[key], mark, lambda name: stored.pop(f"{layer}.{name}", None))
+        if metadata.format not in formats:
+            raise self._error(f"{key} in the format {metadata.format[:80]}, which is not read")
+        return formats[metadata.format](key, stored[key], metadata, lambda name: stored.pop(f"{layer}.{name}", None))
 
-    def _open_int8(self, key: str, codes: LazyTensor, mark: _LayerMetadata, take: PopTensor) -> QuantizedWeight:
+    def _open_int8(self, key: str, codes: LazyTensor, metadata: _LayerMetadata, take: PopTensor) -> QuantizedWeight:
         if codes.dtype != torch.int8 or codes.ndim != 2:
             raise self._error(f"{key} as {codes.dtype} of shape {tuple(codes.shape)}, which is no matrix of int8")
         columns = codes.shape[1]
         scale = self._take_row_scales(key, take, "weight_scale", rows=len(codes))
-        group = mark.convrot_groupsize if mark.convrot else None
+        group = metadata.convrot_groupsize if metadata.convrot else None
         if group is not None and (group not in ROTATION_GROUP_SIZES or columns % group):
             expected = f"a power of 4 up to {ROTATION_GROUP_SIZES[-1]} that divides its {columns} columns"
             raise self._error(f"{key} with convrot_groupsize {group}, and not {expected}")
         return QuantizedWeight.of(Int8(group), {"weight": codes, "scale": scale}, {}, dtype=self._dtype)
 
-    def _open_nvfp4(self, key: str, codes: LazyTensor, mark: _LayerMetadata, take: PopTensor) -> QuantizedWeight:
+    def _open_nvfp4(self, key: str, codes: LazyTensor, metadata: _LayerMetadata, take: PopTensor) -> QuantizedWeight:
         if codes.dtype != torch.uint8 or codes.ndim != 2 or 2 * codes.shape[1] % BLOCK:
             raise self._error(f"{key} as {codes.dtype} of shape {tuple(codes.shape)}, which is no matrix of NVFP4's blocks")
-        if mark.convrot:
+        if metadata.convrot:
             raise self._error(f"{key} in NVFP4 with convrot, which is not read")
         rows, columns = len(codes), 2 * codes.shape[1]
         by_rows = {
@@ -128,10 +128,10 @@ class QuantizedReader:
         tiles = tiled.view(torch.uint8).reshape(down, across, TILE_ROWS // 4, 4, TILE_BLOCKS)
         return rearrange(tiles, "down across row quarter block -> (down quarter row) (across block)")[:rows, :blocks]
 
-    def _read_mark(self, layer: str) -> _LayerMetadata:
+    def _read_metadata(self, layer: str) -> _LayerMetadata:
         try:
-            if mark := self._header_marks.get(layer) or self._header_marks.get(layer.removeprefix(TRANSFORMER_PREFIX)):
-                return mark
+            if metadata := self._header_metadata.get(layer) or self._header_metadata.get(layer.removeprefix(TRANSFORMER_PREFIX)):
+                return metadata
             if (key := f"{layer}.comfy_quant") not in self._file.entries:
                 return _LayerMetadata()
             text = self._file.read(key).flatten().view(torch.uint8).numpy().tobytes()
@@ -141,7 +141,7 @@ class QuantizedReader:
             raise CheckpointError(f"{self._file.path} has {problem}", hint=repair_hint(self._file.path)) from error
 
     @cached_property
-    def _header_marks(self) -> dict[str, _LayerMetadata]:
+    def _header_metadata(self) -> dict[str, _LayerMetadata]:
         return _FileMetadata.model_validate_json(self._file.metadata.get("_quantization_metadata", "{}")).layers
 
     def _error(self, held: str) -> CheckpointError:

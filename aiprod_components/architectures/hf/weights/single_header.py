@@ -52,8 +52,8 @@ class FileAdapter:
 class QuantizedSize:
     """The size of a weight that stays quantized."""
 
-    numbers: int  # the number of elements
-    size: int  # in bytes, including the scales
+    elements: int
+    nbytes: int  # including the scales
 
 
 def select_keys(header: Header, part: str, form: FileAdapter | None = None) -> dict[str, str]:

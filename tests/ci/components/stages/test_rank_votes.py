@@ -53,7 +53,7 @@ class Mixer:
 
         shards = self._shards
         shards.divide(tokens.shape[1])
-        made = blocks_of(shards.of(tokens, dim=1), lambda own: shards.over_all_tokens(running_sum, own), blocks=blocks, fail=fail)
+        made = blocks_of(shards.local_shard(tokens, dim=1), lambda own: shards.over_all_tokens(running_sum, own), blocks=blocks, fail=fail)
         return shards.all_tokens(made.flatten(2))
 
     def mix_and_halve(self, tokens, *, blocks, faults):

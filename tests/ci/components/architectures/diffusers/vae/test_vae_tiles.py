@@ -122,7 +122,7 @@ def test_a_footprint_is_what_the_published_vae_takes(name: str, space: int):
     tile = (5 if footprint.later_frame else 1, 192 // space, 256 // space)
     sizes = {(WAN_VAE, 16): WAN_5B_VAE, ("AutoencoderKL", 8): FLUX_VAE}.get((name, space), {})
     with torch.inference_mode(), Meter() as meter, torch.device("meta"):
-        vae: Any = build_network("diffusers", name, sizes=sizes, dtype=torch.bfloat16)
+        vae: Any = build_network("diffusers", name, config_values=sizes, dtype=torch.bfloat16)
         if name == WAN_VAE:
             vae.decoder = WanDecoder(vae.decoder, torch.bfloat16)
         shape = tile[1:] if name.endswith(("KL", "Flux2")) else tile

@@ -91,7 +91,7 @@ def test_a_row_that_outgrows_its_scale_is_not_cut_off():
     weight = rounded(torch.randn(256, 256, generator=torch.Generator().manual_seed(0)))
     weight[-1] = 0
     up = torch.full((256, 1), 1e-3)
-    lora = fusion.Fusion(["0"], lambda _: LowRank(torch.ones(1, 256), up, 1.0), weight.device, lora="ones")
+    lora = fusion.Fusion(["0"], lambda _: LowRank(torch.ones(1, 256), up, 1.0), weight.device, lora_id="ones")
     fused = dequantize_weight(*lora.fuse_in_float8("0", weight), torch.float32)
     assert (fused == weight).float().mean() > 0.9  # so it was rounded on its own grid
     assert fused[-1].mean() == pytest.approx(1e-3, rel=0.02)
