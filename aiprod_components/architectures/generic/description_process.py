@@ -18,51 +18,55 @@ from aiprod_components.families.fingerprint import files_in, fingerprint_of
 from aiprod_components.plugins.entry_points import digest_of_plugin
 from aiprod_components.start_cache import SMALL_ENTRY_BYTES, start_cache
 
-MAX_SECONDS = 900  # the child's timeout; it has to import torch and diffusers
-_QUESTION = TypeAdapter(tuple[Path, Index])
-_ANSWER = TypeAdapter(Description)
+CHILD_TIMEOUT_SECONDS = 900  # the child has to import torch and diffusers
+_ARGUMENTS = TypeAdapter(tuple[Path, Index])
+_DESCRIPTION = TypeAdapter(Description)
 
 
 def describe(folder: Path, index: Index) -> Description:
     """Describe the pipeline of a folder. Raises CheckpointError if it cannot be served."""
 
     @cache
-    def answer() -> bytes:
-        question = _QUESTION.dump_json((folder, index))
-        return _answer(question) if "torch" in sys.modules else _ask_child(question, folder)
+    def run_inspection() -> bytes:
+        arguments_json = _ARGUMENTS.dump_json((folder, index))
+        return _inspect(arguments_json) if "torch" in sys.modules else _inspect_in_child(arguments_json, folder)
 
     tables = {"pipeline": index.pipeline, "parts": index.parts, "settings": index.settings}
     key = fingerprint_of(tables | {"plugins": list(map(digest_of_plugin, index.plugins))}, files_in("weights", folder, "*/*config.json"))
-    stored = start_cache().fetch(key, lambda: [answer()], size=SMALL_ENTRY_BYTES // 2)
-    return _ANSWER.validate_json(answer() if stored is None else bytes(stored))
+    stored = start_cache().fetch(key, lambda: [run_inspection()], size=SMALL_ENTRY_BYTES // 2)
+    return _DESCRIPTION.validate_json(run_inspection() if stored is None else bytes(stored))
 
 
-def _answer(question: bytes) -> bytes:
+def _inspect(arguments_json: bytes) -> bytes:
     from aiprod_components.architectures.generic.inspection import inspect_pipeline  # loads torch
 
-    return _ANSWER.dump_json(inspect_pipeline(*_QUESTION.validate_json(question)))
+    return _DESCRIPTION.dump_json(inspect_pipeline(*_ARGUMENTS.validate_json(arguments_json)))
 
 
-def _ask_child(question: bytes, folder: Path) -> bytes:
+def _inspect_in_child(arguments_json: bytes, folder: Path) -> bytes:
     # Give the child this process's import path, and no GPU. `-P` keeps the current folder off that path.
     environment = os.environ | {"PYTHONPATH": os.pathsep.join(filter(None, sys.path)), "CUDA_VISIBLE_DEVICES": ""}
     command = [sys.executable, "-P", "-m", __name__]
     try:
-        child = subprocess.run(command, input=question, env=environment, capture_output=True, timeout=MAX_SECONDS, check=False)
+        child = subprocess.run(
+            command, input=arguments_json, env=environment, capture_output=True, timeout=CHILD_TIMEOUT_SECONDS, check=False
+        )
     except subprocess.TimeoutExpired as error:
-        raise CheckpointError(f"the pipeline of {folder} was not imported in {MAX_SECONDS} s", hint="start the model again") from error
+        raise CheckpointError(
+            f"the pipeline of {folder} was not imported in {CHILD_TIMEOUT_SECONDS} s", hint="start the model again"
+        ) from error
     if child.returncode:
         reason = (child.stderr.decode(errors="replace").strip().splitlines() or ["its process ended"])[-1]
         raise CheckpointError(f"the pipeline of {folder} cannot be imported ({reason})", hint="check the installation with `aiprod doctor`")
-    answer = child.stdout.splitlines()[-1]  # the imports may have printed other lines before it
-    if isinstance(refusal := json.loads(answer), str):
+    output_json = child.stdout.splitlines()[-1]  # the imports may have printed other lines before it
+    if isinstance(refusal := json.loads(output_json), str):
         raise CheckpointError(refusal)
-    return answer
+    return output_json
 
 
 if __name__ == "__main__":
     try:
-        printed = _answer(sys.stdin.buffer.read()).decode()
+        printed = _inspect(sys.stdin.buffer.read()).decode()
     except AiprodError as refused:
         printed = json.dumps(refused.message)
     sys.stdout.buffer.write(f"\n{printed}\n".encode())

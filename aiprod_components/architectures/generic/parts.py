@@ -21,7 +21,7 @@ from aiprod_components.architectures.hf.networks import load_errors, network_cla
 from aiprod_components.errors import CheckpointError
 from aiprod_components.models.text.tokenizer_files import check_vocabulary
 
-STATEFUL = (SchedulerMixin, BaseGuidance)  # the parts that a call changes
+STATEFUL_CLASSES = (SchedulerMixin, BaseGuidance)  # the parts that a call changes
 PROCESSORS = (PreTrainedTokenizerBase, ImageProcessingMixin, FeatureExtractionMixin, ProcessorMixin)
 PLUGIN_HINT = "update the library, or list the class in a plugin (docs/extending/plugins.md)"
 
@@ -34,7 +34,7 @@ def pipeline_class(folder: Path, index: Index) -> Any:
 def part_class(folder: Path, index: Index, name: str) -> Any:
     """Return the class of a part. Raises CheckpointError."""
     network = PreTrainedModel if index.parts[name][0] == "transformers" else ModelMixin
-    return _import_class(index.parts[name], (network, *STATEFUL, *PROCESSORS), folder=folder, role=name)
+    return _import_class(index.parts[name], (network, *STATEFUL_CLASSES, *PROCESSORS), folder=folder, role=name)
 
 
 def _import_class(named: ClassName, bases: tuple[type, ...], *, folder: Path, role: str) -> Any:
@@ -51,10 +51,10 @@ def _import_class(named: ClassName, bases: tuple[type, ...], *, folder: Path, ro
     return found
 
 
-def load_without_weights(kind: Any, path: Path) -> Any:
+def load_without_weights(cls: Any, path: Path) -> Any:
     """Load a scheduler, a guider, a tokenizer or a processor. Raises CheckpointError."""
     with load_errors(path):
-        part = kind.from_pretrained(path, local_files_only=True, **({"trust_remote_code": False} if issubclass(kind, PROCESSORS) else {}))
+        part = cls.from_pretrained(path, local_files_only=True, **({"trust_remote_code": False} if issubclass(cls, PROCESSORS) else {}))
     if isinstance(part, PreTrainedTokenizerBase):
         check_vocabulary(path, part)
     return part

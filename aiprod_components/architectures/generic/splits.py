@@ -20,7 +20,7 @@ DECODE_LATENTS = "decode_latents"
 METADATA_ATTRIBUTES = ("config", "dtype")  # attributes of a network that can be read without loading its weights
 LATENT_TEST = re.compile(r"(not )?output_type [!=]= 'latent'")  # the condition by which `__call__` decides whether to decode
 # A regex for the harmless statements that may end `__call__`, after decoding. `{0}` stands for the variable that holds the frames.
-ENDING = r"self\.maybe_free_model_hooks\(\)|self\._\w+ = None|if not return_dict:\s+return \(?{0},?\)?|return \w+\((\w+=)?{0}\)"
+HARMLESS_ENDING = r"self\.maybe_free_model_hooks\(\)|self\._\w+ = None|if not return_dict:\s+return \(?{0},?\)?|return \w+\((\w+=)?{0}\)"
 
 
 @cache
@@ -51,13 +51,13 @@ class Uses:
     def names(self) -> set[str]:
         return {name for name, _ in self.members}
 
-    def computing(self, networks: Collection[str]) -> set[str]:
+    def needing_weights(self, networks: Collection[str]) -> set[str]:
         """Return those of the `networks` whose weights the code may need."""
         return {name for name, member in self.members if name in networks and member not in METADATA_ATTRIBUTES}
 
 
-def uses_of(kind: Any, nodes: Iterable[ast.AST], *, without: ast.AST | None = None) -> Uses:
-    """Collect the uses of `self` in `nodes`, which are code of the pipeline class `kind`. The expression `without` is ignored."""
+def uses_of(pipeline_cls: Any, nodes: Iterable[ast.AST], *, without: ast.AST | None = None) -> Uses:
+    """Collect the uses of `self` in `nodes`, which are code of `pipeline_cls`. The expression `without` is ignored."""
     uses = Uses()
     followed = set[str]()
     waiting = list(nodes)
@@ -70,7 +70,7 @@ def uses_of(kind: Any, nodes: Iterable[ast.AST], *, without: ast.AST | None = No
                 _note_use(node, parents, uses)
         for name in uses.names - followed:
             followed.add(name)
-            member = inspect.getattr_static(kind, name, None)
+            member = inspect.getattr_static(pipeline_cls, name, None)
             function = getattr(member, "fget", None) or getattr(member, "__func__", member)
             if inspect.isfunction(function) and member is not inspect.getattr_static(DiffusionPipeline, name, None):
                 waiting += source_of(function).body
@@ -101,45 +101,45 @@ def _note_use(node: ast.Name, parents: Mapping[ast.AST, ast.AST], uses: Uses) ->
         uses.assigned.add(name)
 
 
-def find_text_encoders(kind: Any, networks: Collection[str]) -> tuple[str, ...]:
+def find_text_encoders(pipeline_cls: Any, networks: Collection[str]) -> tuple[str, ...]:
     """Return the networks that another stage can have, by running `__call__` until `encode_prompt` returns.
 
     `__call__` must call that method once and unconditionally, before it needs another network, the generator or the seed.
     Only that method may use the text encoders, and it may leave nothing in the pipeline that other code reads.
     """
-    body = source_of(kind.__call__).body
+    body = source_of(pipeline_cls.__call__).body
     calls = ((number, each.value) for number, each in enumerate(body) if isinstance(each, ast.Assign) and isinstance(each.value, ast.Call))
     number, call = next((each for each in calls if ast.unparse(each[1].func) == f"self.{ENCODE_PROMPT}"), (0, None))
     if call is None:
         return ()
     beginning = body[: number + 1]
-    encoding = uses_of(kind, [call.func])
-    before = uses_of(kind, beginning, without=call.func)
-    others = uses_of(kind, body, without=call.func)
-    encoders = encoding.computing(networks)
+    encoding = uses_of(pipeline_cls, [call.func])
+    before = uses_of(pipeline_cls, beginning, without=call.func)
+    others = uses_of(pipeline_cls, body, without=call.func)
+    encoders = encoding.needing_weights(networks)
     is_safe = (
         not (encoding.is_unknown or others.is_unknown)
         and ENCODE_PROMPT not in others.names
         and names_in(beginning).isdisjoint(("generator", "seed"))
-        and not before.computing(networks)
+        and not before.needing_weights(networks)
         and all(name.startswith("text_encoder") for name in encoders)
-        and not others.computing(encoders)
+        and not others.needing_weights(encoders)
         and encoding.assigned.isdisjoint(others.names)
     )
     return tuple(sorted(encoders)) if is_safe else ()
 
 
-def find_decoding(kind: Any, networks: Mapping[str, Any]) -> str | None:
+def find_decoding(pipeline_cls: Any, networks: Mapping[str, Any]) -> str | None:
     """Return the method that another stage can call with the same arguments, or None.
 
     `__call__` must decode once, at its end, and do nothing with the frames but `postprocess_video`.
     Decoding may need no network but the VAE, and nothing that the call has changed.
     """
-    body = source_of(kind.__call__).body
+    body = source_of(pipeline_cls.__call__).body
     if "vae" not in networks or (call := _find_last_decoding(body)) is None:
         return None
-    decoding = uses_of(kind, [call.func])
-    others = uses_of(kind, body, without=call.func)
+    decoding = uses_of(pipeline_cls, [call.func])
+    others = uses_of(pipeline_cls, body, without=call.func)
     # Any other method of the VAE, such as `enable_tiling` or `to`, could change how it decodes.
     of_vae = {member for name, member in others.members if name == "vae"}
     may_change_vae = "" in of_vae or any(callable(getattr(networks["vae"], member, None)) for member in of_vae - {"encode"})
@@ -147,7 +147,7 @@ def find_decoding(kind: Any, networks: Mapping[str, Any]) -> str | None:
         not (decoding.is_unknown or others.is_unknown or may_change_vae)
         and DECODE_LATENTS not in others.names
         and "generator" not in names_in([call])
-        and decoding.computing(networks) == {"vae"}
+        and decoding.needing_weights(networks) == {"vae"}
         and "scheduler" not in decoding.names
         and others.assigned.isdisjoint({*decoding.names, "video_processor"})
     )
@@ -164,7 +164,7 @@ def _find_last_decoding(body: list[ast.stmt]) -> ast.Call | None:
             processing = rf"self\.video_processor\.postprocess_video\((video=)?{decoded}, output_type=output_type\)"
         case _:
             return None
-    ends_there = all(re.fullmatch(ENDING.format(frames), ast.unparse(each)) for each in body[tests[-1] + 1 :])
+    ends_there = all(re.fullmatch(HARMLESS_ENDING.format(frames), ast.unparse(each)) for each in body[tests[-1] + 1 :])
     if not ends_there or not re.fullmatch(processing, ast.unparse(processed)):
         return None
     match value:

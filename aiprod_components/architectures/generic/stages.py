@@ -21,7 +21,7 @@ from torch import Tensor, nn
 from aiprod_components.architectures.generic.description import DENOISING_PARTS
 from aiprod_components.architectures.generic.family import OFFLOADED_PARTS, GenericFamily
 from aiprod_components.architectures.generic.network_state import restoring
-from aiprod_components.architectures.generic.parts import STATEFUL, build_pipeline, load_without_weights, part_class, pipeline_class
+from aiprod_components.architectures.generic.parts import STATEFUL_CLASSES, build_pipeline, load_without_weights, part_class, pipeline_class
 from aiprod_components.architectures.generic.splits import DECODE_LATENTS, ENCODE_PROMPT, VAE_DECODE
 from aiprod_components.architectures.hf.fuser import make_fuser
 from aiprod_components.architectures.hf.placement import place_transformer, prepare_encoder
@@ -47,7 +47,7 @@ from aiprod_components.values import Footage, Video, VideoShape
 OUTPUT_TYPE = "np"
 
 
-class _Reached(BaseException):
+class _StopPipeline(BaseException):
     """Raised to stop a pipeline where the next stage takes over. As a `BaseException`, it passes the pipeline's `except Exception`."""
 
     def __init__(self, value: Any) -> None:
@@ -56,7 +56,7 @@ class _Reached(BaseException):
 
 
 def _stop(*args: Any, **kwargs: Any) -> NoReturn:
-    raise _Reached((args, kwargs))
+    raise _StopPipeline((args, kwargs))
 
 
 class _ProgressBar:
@@ -143,7 +143,7 @@ class _StagePipeline:
         """
         pipeline = copy.copy(self._pipeline)
         for name, part in vars(self._pipeline).items():
-            if isinstance(part, STATEFUL):
+            if isinstance(part, STATEFUL_CLASSES):
                 setattr(pipeline, name, copy.deepcopy(part))
         bar = _ProgressBar(progress)
         pipeline.progress_bar = bar.open
@@ -247,11 +247,11 @@ class GenericPromptEncoder:
                 encode = getattr(pipeline, ENCODE_PROMPT)
 
                 def encode_and_stop(*args: Any, **kwargs: Any) -> NoReturn:
-                    raise _Reached(encode(*args, **kwargs))
+                    raise _StopPipeline(encode(*args, **kwargs))
 
                 setattr(pipeline, ENCODE_PROMPT, encode_and_stop)
                 pipeline(**arguments)
-        except _Reached as reached:
+        except _StopPipeline as reached:
             progress.advance(1, 1)
             return reached.value
         raise AssertionError("a pipeline has this stage only if it always encodes its prompt")
@@ -282,7 +282,7 @@ class GenericDenoiser:
                     setattr(pipeline, DECODE_LATENTS, _stop)
                 output = pipeline(**arguments)
                 pixels = _as_pixels(output[0], title=self._family.signature.title)
-        except _Reached as reached:
+        except _StopPipeline as reached:
             return reached.value
         return Frames(pixels, call.video.frame_rate)
 

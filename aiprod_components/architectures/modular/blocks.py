@@ -40,7 +40,7 @@ class StageBlocks:
         return [block for name, block in chosen.items() if f"{name}.".startswith(self._prefixes)]
 
     @torch.inference_mode()
-    def run_some(self, blocks: Iterable[Any], values: Values) -> PipelineState:
+    def run_blocks(self, blocks: Iterable[Any], values: Values) -> PipelineState:
         """Run these blocks in order on the input `values`, and return the pipeline's state afterwards."""
         state = PipelineState(values=dict(values))
         for block in blocks:
@@ -50,7 +50,7 @@ class StageBlocks:
     def run(self, values: Values) -> Values:
         """Run all of the stage's blocks, and return the outputs that they declare."""
         blocks = self.choose(values)
-        outputs = self.run_some(blocks, values).values
+        outputs = self.run_blocks(blocks, values).values
         return {output.name: outputs[output.name] for block in blocks for output in block.intermediate_outputs}
 
 

@@ -106,7 +106,7 @@ class ModularDenoiser(SamplerOnRanks, PreparesSampling):
         on_host = StageBlocks(self._family, "denoiser", {**self._weightless, **schedulers})
         blocks = on_host.choose(given)
         at = next(at for at, block in enumerate(blocks) if isinstance(block, LoopSequentialPipelineBlocks))
-        made = on_host.run_some(blocks[:at], values | {"generator": generator})
+        made = on_host.run_blocks(blocks[:at], values | {"generator": generator})
 
         read = {each.name for block in blocks[at:] for each in block.inputs}.union(*made.kwargs_mapping.values()) - {"generator"}
         needed = TensorTree.of({name: value for name, value in made.values.items() if name in read})
@@ -164,7 +164,7 @@ class ModularDenoiser(SamplerOnRanks, PreparesSampling):
         return TensorTree.of(self._unpack(state, latents))
 
     def _unpack(self, state: LoopState, latents: Latents) -> Latents:
-        made = self._stepper.blocks.run_some(state.after_loop, {**state.fixed, **latents}).values
+        made = self._stepper.blocks.run_blocks(state.after_loop, {**state.fixed, **latents}).values
         return {name: made[name] for name in latents}
 
 
