@@ -13,7 +13,7 @@ from typing import IO
 
 import numpy as np
 
-from aiprod.capacity.simulation.model import Model, StageQueue, StageVisit
+from aiprod.capacity.simulation.model import QueueingModel, StageQueue, StageVisit
 from aiprod.capacity.simulation.simulator import simulate
 from aiprod.capacity.slo import Slo
 from aiprod.capacity.traffic import Floats, Traffic
@@ -68,9 +68,9 @@ def derive_rate(traffic: Traffic, baseline: Baseline) -> float:
 def derive_slos(traffic: Traffic, baseline: Baseline) -> list[str]:
     """Return SLOs for the traffic as it is sent: for all requests, and for each steady class."""
     jobs = tuple((StageVisit(0, baseline[each.name]),) for each in traffic.classes)
-    one_process = Model((StageQueue("one process", replicas=1),), jobs, family_by_class=(0,) * len(jobs))
-    outcome = simulate(one_process, traffic.columns())
-    kinds = outcome.columns.class_index[outcome.completed]
+    one_process = QueueingModel((StageQueue("one process", replicas=1),), jobs, family_by_class=(0,) * len(jobs))
+    outcome = simulate(one_process, traffic.arrival_table())
+    kinds = outcome.arrival_table.class_index[outcome.completed]
     latencies = {"": outcome.latency}
     for kind, each in enumerate(traffic.classes):
         if each.persona == "steady":

@@ -23,7 +23,7 @@ from aiprod.capacity.simulation.scenario import Scenario
 from aiprod.capacity.simulation.simulator import simulate
 from aiprod.capacity.time_fit import Sample, fit_line, stage_time
 from aiprod.capacity.timing.times import Contention, Hop, Overhead, StageTime, Times
-from aiprod.capacity.traffic import ArrivalColumns, Traffic
+from aiprod.capacity.traffic import ArrivalTable, Traffic
 from aiprod_components.calls.checks import MODERATOR
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.user_files import write_file
@@ -241,11 +241,11 @@ def _contention(scenario: Scenario, rows: Sequence[Row], made: Sequence[Finished
     """Fit the exponent with which the simulated steps take as long in total as the measured ones."""
     measured = sum(receipt.run_seconds for each in made for _, receipt in each.calls)
     model = scenario.model([1] * len(scenario.deployments))
-    columns = _columns_of(rows, scenario.traffic)
+    arrival_table = _arrival_table_of(rows, scenario.traffic)
 
     def busy(exponent: float) -> float:
         machines = tuple(replace(machine, contention_exponent=exponent) for machine in model.machines)
-        return float(simulate(replace(model, machines=machines), columns).busy_seconds.sum())
+        return float(simulate(replace(model, machines=machines), arrival_table).busy_seconds.sum())
 
     low, high = 0.0, MAX_EXPONENT
     if busy(high) < MIN_SLOWDOWN * busy(low):
@@ -256,11 +256,11 @@ def _contention(scenario: Scenario, rows: Sequence[Row], made: Sequence[Finished
     return Contention(exponent=round((low + high) / 2, 3))
 
 
-def _columns_of(rows: Sequence[Row], traffic: Traffic) -> ArrivalColumns:
+def _arrival_table_of(rows: Sequence[Row], traffic: Traffic) -> ArrivalTable:
     """Return the arrivals of a load test. Requests that did not complete count as cancelled when they ended."""
     names = [each.name for each in traffic.classes]
     ordered = sorted(rows, key=lambda row: row.at)
-    return ArrivalColumns(
+    return ArrivalTable(
         np.array([row.at for row in ordered]),
         np.array([names.index(row.class_name) for row in ordered], dtype=np.int64),
         np.array([np.inf if row.status == COMPLETED_STATUS else row.at + row.latency for row in ordered]),

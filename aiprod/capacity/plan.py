@@ -13,11 +13,11 @@ from functools import cached_property
 import numpy as np
 
 from aiprod.capacity.pools import Monolith, fewest_replicas, hourly_cost
-from aiprod.capacity.simulation.model import UNLIMITED, Model, Outcome
+from aiprod.capacity.simulation.model import UNLIMITED, Outcome, QueueingModel
 from aiprod.capacity.simulation.scenario import Scenario, work_of
 from aiprod.capacity.simulation.simulator import simulate
 from aiprod.capacity.slo import Slo
-from aiprod.capacity.traffic import ArrivalColumns
+from aiprod.capacity.traffic import ArrivalTable
 from aiprod_components.errors import InvalidRequestError, with_hint
 
 # For speed, the search simulates only the busiest stretch of this many requests. Its result is checked with all requests.
@@ -71,7 +71,7 @@ class MonolithPlan:
 
 
 @dataclass(frozen=True)
-class Plan:
+class CapacityPlan:
     """Replicas of each deployment, their simulated result, and what breaks first."""
 
     scenario: Scenario
@@ -99,30 +99,30 @@ class Plan:
         return cost_per_hour * self.scenario.traffic.seconds / 3600 * 1000 / completed if completed else math.inf
 
 
-def make_plan(scenario: Scenario, slo: Slo) -> Plan:
+def make_plan(scenario: Scenario, slo: Slo) -> CapacityPlan:
     """Plan replicas for an SLO. Raises InvalidRequestError when no number of replicas meets it."""
     slo.check_has_latency()
-    columns = scenario.traffic.columns()
-    if not len(columns):
+    arrival_table = scenario.traffic.arrival_table()
+    if not len(arrival_table):
         seconds = scenario.traffic.seconds
         raise InvalidRequestError(f"traffic: no request arrives within its {seconds:g} seconds; make it longer", field="seconds")
     # More than one per core would slow each other down.
     maximum = [scenario.pools.of(stage).cores or UNLIMITED_REPLICAS for _, stage in scenario.deployments]
-    search = Search(scenario.model(), slo, columns, scenario.traffic.seconds, maximum)
+    search = Search(scenario.model(), slo, arrival_table, scenario.traffic.seconds, maximum)
     replicas = search.fewest(
         [scenario.pools.of(stage).price * scenario.pools.resources_of(stage).gpus for _, stage in scenario.deployments]
     )
-    monolith = None if scenario.pools.monolith is None else _monolith(scenario, slo, scenario.pools.monolith, columns)
-    return Plan(scenario, slo, replicas, search.judge(replicas), find_break(scenario, search, replicas), monolith)
+    monolith = None if scenario.pools.monolith is None else _monolith(scenario, slo, scenario.pools.monolith, arrival_table)
+    return CapacityPlan(scenario, slo, replicas, search.judge(replicas), find_break(scenario, search, replicas), monolith)
 
 
 @dataclass(frozen=True)
 class Search:
-    """Searches for the fewest replicas of each stage that meet an SLO for the arrivals in `columns`."""
+    """Searches for the fewest replicas of each stage that meet an SLO for the arrivals in `arrival_table`."""
 
-    model: Model
+    model: QueueingModel
     slo: Slo
-    columns: ArrivalColumns
+    arrival_table: ArrivalTable
     traffic_seconds: float
     max_replicas: Sequence[int]
     _verdicts: dict[tuple[tuple[int, ...], bool], Verdict] = field(default_factory=dict[tuple[tuple[int, ...], bool], Verdict], init=False)
@@ -130,7 +130,7 @@ class Search:
     @cached_property
     def loads(self) -> list[float]:
         """The seconds of work per second for each stage."""
-        return [work / self.traffic_seconds for work in work_of(self.model, self.columns)]
+        return [work / self.traffic_seconds for work in work_of(self.model, self.arrival_table)]
 
     @cached_property
     def min_replicas(self) -> tuple[int, ...]:
@@ -138,20 +138,20 @@ class Search:
         return tuple(min(fewest_replicas(load), maximum) for load, maximum in zip(self.loads, self.max_replicas, strict=True))
 
     @cached_property
-    def searched_arrivals(self) -> ArrivalColumns:
+    def searched_arrivals(self) -> ArrivalTable:
         """The densest part of the arrivals, or all of them when that part would break the SLO even without waiting."""
-        part = densest_part(self.columns)
-        return self.columns if part is self.columns or self._errors_without_waiting(part) else part
+        part = densest_part(self.arrival_table)
+        return self.arrival_table if part is self.arrival_table or self._errors_without_waiting(part) else part
 
-    def judge(self, replicas: Sequence[int], columns: ArrivalColumns | None = None) -> Verdict:
+    def judge(self, replicas: Sequence[int], arrival_table: ArrivalTable | None = None) -> Verdict:
         """Judge replicas by simulating all arrivals, or only `searched_arrivals`. Utilisation always counts all of them."""
-        columns = self.columns if columns is None else columns
-        if (key := (tuple(replicas), columns is self.columns)) not in self._verdicts:
-            self._verdicts[key] = self._judge(self.model.with_replicas(tuple(replicas)), columns)
+        arrival_table = self.arrival_table if arrival_table is None else arrival_table
+        if (key := (tuple(replicas), arrival_table is self.arrival_table)) not in self._verdicts:
+            self._verdicts[key] = self._judge(self.model.with_replicas(tuple(replicas)), arrival_table)
         return self._verdicts[key]
 
-    def _judge(self, model: Model, columns: ArrivalColumns) -> Verdict:
-        outcome = simulate(model, columns)
+    def _judge(self, model: QueueingModel, arrival_table: ArrivalTable) -> Verdict:
+        outcome = simulate(model, arrival_table)
         late = self.slo.violations(outcome.quantiles(self.slo.max_seconds))
         full = _overfull(model, self.loads)
         overloads = [f"{model.queues[index].name} has {load:.1%} of the work that it can do" for index, load in full.items()]
@@ -174,7 +174,7 @@ class Search:
 
         Raises InvalidRequestError when one video alone breaks the SLO.
         """
-        if late := self._errors_without_waiting(self.columns):
+        if late := self._errors_without_waiting(self.arrival_table):
             longest = self.model.queues[int(np.argmax(self.loads))].name
             reason = f"{late[0]} even if no video waits for another, so more replicas do not help"
             hint = f"allow more time, or make {longest} faster, which has most of the work"
@@ -183,17 +183,17 @@ class Search:
             self._add_replicas(self.min_replicas, self.searched_arrivals), self.min_replicas, self.searched_arrivals, prices
         )
         # Outside the densest part, other stages may need more replicas.
-        enough = found if len(self.searched_arrivals) == len(self.columns) else self._add_replicas(found, self.columns)
-        return found if enough == found else self._remove_replicas(enough, found, self.columns, prices)
+        enough = found if len(self.searched_arrivals) == len(self.arrival_table) else self._add_replicas(found, self.arrival_table)
+        return found if enough == found else self._remove_replicas(enough, found, self.arrival_table, prices)
 
-    def _errors_without_waiting(self, columns: ArrivalColumns) -> list[str]:
+    def _errors_without_waiting(self, arrival_table: ArrivalTable) -> list[str]:
         """Return the SLO violations that remain when no job waits for another."""
         queues = tuple(replace(queue, machine_index=None) for queue in self.model.queues)
-        outcome = simulate(replace(self.model, machines=(), queues=queues, job_slots=UNLIMITED), columns)
+        outcome = simulate(replace(self.model, machines=(), queues=queues, job_slots=UNLIMITED), arrival_table)
         return self.slo.violations(outcome.quantiles(self.slo.max_seconds))
 
-    def _add_replicas(self, replicas: tuple[int, ...], columns: ArrivalColumns) -> tuple[int, ...]:
-        while not (verdict := self.judge(replicas, columns)).holds:
+    def _add_replicas(self, replicas: tuple[int, ...], arrival_table: ArrivalTable) -> tuple[int, ...]:
+        while not (verdict := self.judge(replicas, arrival_table)).holds:
             outcome = verdict.outcome
             waits = outcome.queue_wait_seconds[:, outcome.late(self._limit_seconds)].sum(axis=1)
             growable = [index for index, maximum in enumerate(self.max_replicas) if replicas[index] < maximum]
@@ -205,12 +205,12 @@ class Search:
         return replicas
 
     def _remove_replicas(
-        self, replicas: tuple[int, ...], minimum: tuple[int, ...], columns: ArrivalColumns, prices: Sequence[float]
+        self, replicas: tuple[int, ...], minimum: tuple[int, ...], arrival_table: ArrivalTable, prices: Sequence[float]
     ) -> tuple[int, ...]:
         """Remove replicas, from the most expensive stage on, until one less anywhere would break the SLO."""
-        if not (verdict := self.judge(replicas, columns)).holds:  # more than the fewest only where they lower the latency
+        if not (verdict := self.judge(replicas, arrival_table)).holds:  # more than the fewest only where they lower the latency
             tightest = min(self.slo.max_seconds)
-            few = self.judge(minimum, columns).outcome.quantile(tightest)
+            few = self.judge(minimum, arrival_table).outcome.quantile(tightest)
             return replicas if verdict.outcome.quantile(tightest) < few * 0.99 else minimum
         before: tuple[int, ...] = ()
         while before != replicas:
@@ -218,7 +218,7 @@ class Search:
             for index in sorted(range(len(replicas)), key=prices.__getitem__, reverse=True):
 
                 def is_enough(count: int, index: int = index) -> bool:
-                    return self.judge((*replicas[:index], count, *replicas[index + 1 :]), columns).holds  # noqa: B023
+                    return self.judge((*replicas[:index], count, *replicas[index + 1 :]), arrival_table).holds  # noqa: B023
 
                 fewer = smallest(is_enough, minimum[index], replicas[index])
                 replicas = (*replicas[:index], fewer, *replicas[index + 1 :])
@@ -240,7 +240,7 @@ def find_break(scenario: Scenario, search: Search, replicas: Sequence[int]) -> B
     """Increase the traffic until the SLO breaks."""
 
     def judge(factor: float) -> Verdict:
-        denser = search if factor == 1 else replace(search, columns=scenario.traffic.scaled(factor).columns())
+        denser = search if factor == 1 else replace(search, arrival_table=scenario.traffic.scaled(factor).arrival_table())
         return denser.judge(replicas, denser.searched_arrivals)
 
     holding = 1.0
@@ -263,12 +263,12 @@ def find_break(scenario: Scenario, search: Search, replicas: Sequence[int]) -> B
     return BreakingPoint(factor, factor, verdict.bottleneck, verdict.violations)
 
 
-def _monolith(scenario: Scenario, slo: Slo, kind: Monolith, columns: ArrivalColumns) -> MonolithPlan:
+def _monolith(scenario: Scenario, slo: Slo, kind: Monolith, arrival_table: ArrivalTable) -> MonolithPlan:
     memory = scenario.memory_gb
     if kind.memory_gb is not None and memory > kind.memory_gb:
         reason = f"the weights of all stages are {memory:g} GB, and one {kind.accelerator} has {kind.memory_gb:g}"
         return MonolithPlan(kind, memory, impossible_reason=reason)
-    search = Search(scenario.monolith(kind), slo, columns, scenario.traffic.seconds, max_replicas=[UNLIMITED_REPLICAS])
+    search = Search(scenario.monolith(kind), slo, arrival_table, scenario.traffic.seconds, max_replicas=[UNLIMITED_REPLICAS])
     try:
         replicas = search.fewest([kind.price_per_hour])
     except InvalidRequestError as error:
@@ -276,18 +276,18 @@ def _monolith(scenario: Scenario, slo: Slo, kind: Monolith, columns: ArrivalColu
     return MonolithPlan(kind, memory, replicas[0], search.judge(replicas))
 
 
-def densest_part(columns: ArrivalColumns) -> ArrivalColumns:
+def densest_part(arrival_table: ArrivalTable) -> ArrivalTable:
     """Return the densest `SEARCH_ARRIVALS` arrivals, which are few enough to simulate repeatedly."""
-    if len(columns) <= SEARCH_ARRIVALS:
-        return columns
-    spans = columns.arrived_at[SEARCH_ARRIVALS:] - columns.arrived_at[:-SEARCH_ARRIVALS]
+    if len(arrival_table) <= SEARCH_ARRIVALS:
+        return arrival_table
+    spans = arrival_table.arrived_at[SEARCH_ARRIVALS:] - arrival_table.arrived_at[:-SEARCH_ARRIVALS]
     begin = int(np.argmin(spans))
     part = slice(begin, begin + SEARCH_ARRIVALS)
-    start = columns.arrived_at[begin]
-    return ArrivalColumns(columns.arrived_at[part] - start, columns.class_index[part], columns.cancelled_at[part] - start)
+    start = arrival_table.arrived_at[begin]
+    return ArrivalTable(arrival_table.arrived_at[part] - start, arrival_table.class_index[part], arrival_table.cancelled_at[part] - start)
 
 
-def _overfull(model: Model, loads: Sequence[float]) -> dict[int, float]:
+def _overfull(model: QueueingModel, loads: Sequence[float]) -> dict[int, float]:
     """Return the utilisation of overloaded stages; for an overloaded machine, that of the stage with most of its work."""
     full = {index: load / queue.replicas for index, (load, queue) in enumerate(zip(loads, model.queues, strict=True))}
     over = {index: load for index, load in full.items() if load > MAX_UTILIZATION}

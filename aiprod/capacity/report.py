@@ -1,18 +1,18 @@
 """Turn a capacity plan into its JSON report, and into the replica counts for a serve config.
 
-A `Plan` here is not the plan of a video. It says how many replicas each stage needs to meet a latency target (the SLO)
+A `CapacityPlan` says how many replicas each stage needs to meet a latency target (the SLO)
 under some traffic, and holds the result of simulating them.
 """
 
 from typing import Any
 
-from aiprod.capacity.plan import MonolithPlan, Plan
+from aiprod.capacity.plan import CapacityPlan, MonolithPlan
 from aiprod.capacity.serve_config import PlannedSizes, ServedConfig
 from aiprod.capacity.simulation.model import Outcome
 from aiprod.capacity.slo import QUANTILES, quantile_name
 
 
-def report_of(plan: Plan, served: ServedConfig) -> dict[str, Any]:
+def report_of(plan: CapacityPlan, served: ServedConfig) -> dict[str, Any]:
     """Return the JSON report of a plan. `served` is the serve config that was planned for."""
     scenario = plan.scenario
     outcome = plan.verdict.outcome
@@ -21,7 +21,7 @@ def report_of(plan: Plan, served: ServedConfig) -> dict[str, Any]:
     return {
         "traffic": scenario.traffic.name,
         "seconds": scenario.traffic.seconds,
-        "arrivals": len(outcome.columns),  # `columns` is the table of simulated requests, and `len` counts its rows
+        "arrivals": len(outcome.arrival_table),
         "slo": str(plan.slo),
         "holds": plan.verdict.holds,  # whether the SLO is met
         "faults": list(plan.verdict.violations),
@@ -60,7 +60,7 @@ def throughput_of(outcome: Outcome, seconds: float) -> float:
     return 0.0 if not len(done) else round(60 * len(done) / max(float(done.max()), seconds), 4)
 
 
-def _stages(plan: Plan) -> list[dict[str, Any]]:
+def _stages(plan: CapacityPlan) -> list[dict[str, Any]]:
     """Return each deployment's pool, replicas, utilization, and mean wait per completed video."""
     scenario = plan.scenario
     outcome = plan.verdict.outcome
@@ -78,7 +78,7 @@ def _stages(plan: Plan) -> list[dict[str, Any]]:
     ]
 
 
-def _pools(plan: Plan) -> list[dict[str, Any]]:
+def _pools(plan: CapacityPlan) -> list[dict[str, Any]]:
     counts = plan.replicas_by_stage
     described: list[dict[str, Any]] = []
     for pool in plan.scenario.pools.pools:
@@ -90,7 +90,7 @@ def _pools(plan: Plan) -> list[dict[str, Any]]:
     return described
 
 
-def _monolith(plan: Plan, monolith: MonolithPlan) -> dict[str, Any]:
+def _monolith(plan: CapacityPlan, monolith: MonolithPlan) -> dict[str, Any]:
     described: dict[str, Any] = {
         "accelerator": monolith.kind.accelerator,
         "memory_gb": monolith.weights_gb,
@@ -109,7 +109,7 @@ def _monolith(plan: Plan, monolith: MonolithPlan) -> dict[str, Any]:
     }
 
 
-def sizes_of(plan: Plan) -> PlannedSizes:
+def sizes_of(plan: CapacityPlan) -> PlannedSizes:
     """Return the sizes that a serve config needs."""
     scenario = plan.scenario
     seconds = dict.fromkeys(scenario.deployments, 0.0)

@@ -15,7 +15,7 @@ from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.values import InputImage, Video, VideoShape
 
 PROMPT = "waves break on black rocks"  # any prompt will do
-ONE_STAGE_PIPELINE = "ti2vid_one_stage"  # the pipeline without upsampler and refiner
+SMALLEST_REQUEST_PIPELINE = "ti2vid_one_stage"  # the pipeline without upsampler and refiner
 # Request fields that turn off all guidance.
 UNGUIDED: Mapping[str, Any] = {"guidance_scale": 1.0, "modality_guidance_scale": 1.0, "skip_guidance": None, "audio_guidance": {}}
 
@@ -27,7 +27,7 @@ def default_request(family: Family) -> VideoRequest:
 
 def smallest_request(family: Family) -> VideoRequest:
     """Return the request for the shortest and smallest video. If the family allows, it has one stage and no guidance."""
-    pipeline = ONE_STAGE_PIPELINE if ONE_STAGE_PIPELINE in pipelines_of(family) else default_pipeline(family)
+    pipeline = SMALLEST_REQUEST_PIPELINE if SMALLEST_REQUEST_PIPELINE in pipelines_of(family) else default_pipeline(family)
     unguided = {name: value for name, value in UNGUIDED.items() if name in fields_of(pipeline, family)}
     fields = unguided | _min_fields(family, pipeline)
     # Only a parsed request can list its valid heights and widths (`sides`) and frame counts (`lengths`), smallest first.

@@ -14,7 +14,7 @@ import yaml
 
 from aiprod.capacity.pools import POOL_LABEL, Pools
 from aiprod.capacity.simulation.model import UNLIMITED
-from aiprod.capacity.simulation.scenario import Deployment, ReplicaLimits
+from aiprod.capacity.simulation.scenario import FamilyAndStage, ReplicaLimits
 from aiprod_components.architectures import family_without_weights
 from aiprod_components.errors import CheckpointError, ConfigError, InvalidRequestError, UnknownModelError
 from aiprod_components.families.base import RANDOM_WEIGHTS, Family
@@ -42,7 +42,7 @@ class ServedConfig:
     job_slots: int  # max jobs of one family that all dispatchers together run at once; UNLIMITED if the dispatchers autoscale
 
     @property
-    def limits(self) -> dict[Deployment, ReplicaLimits]:
+    def limits(self) -> dict[FamilyAndStage, ReplicaLimits]:
         """The configured limits on concurrent calls and batch size, by family and stage."""
         return {
             (application.args.name, each.name): ReplicaLimits(each.max_ongoing_requests, each.stage_config.batch)

@@ -40,9 +40,9 @@ class Slo:
         if not self.max_seconds:
             raise InvalidRequestError("slo: the simulation has no errors; set a latency, such as p95=60s", field="slo")
 
-    def describe_miss(self, errors: Sequence[str]) -> str:
-        """Return the sentence that says that this SLO does not hold. Pass the messages from `violations` as `errors`."""
-        return f"{self} does not hold: {'; '.join(errors)}"
+    def describe_miss(self, violations: Sequence[str]) -> str:
+        """Return the sentence that says that this SLO does not hold. Pass the messages that `Slo.violations` returns."""
+        return f"{self} does not hold: {'; '.join(violations)}"
 
     def __str__(self) -> str:
         limits = [f"{quantile_name(quantile)}={limit:g}s" for quantile, limit in self.max_seconds.items()]

@@ -120,7 +120,7 @@ class Arrival:
 
 
 @dataclass(frozen=True)
-class ArrivalColumns:
+class ArrivalTable:
     """Holds all arrivals as arrays, sorted by time."""
 
     arrived_at: Floats
@@ -147,7 +147,7 @@ class Traffic(Strict):
             raise ValueError(f"two classes are named {twice}; give each its own name")
         return classes
 
-    def columns(self) -> ArrivalColumns:
+    def arrival_table(self) -> ArrivalTable:
         """Return the arrivals as arrays."""
         times: list[Floats] = []
         ends: list[Floats] = []
@@ -160,13 +160,13 @@ class Traffic(Strict):
         at = np.concatenate(times)
         kind = np.repeat(np.arange(len(times)), [len(each) for each in times])
         order = np.argsort(at, kind="stable")
-        return ArrivalColumns(at[order], kind[order], np.concatenate(ends)[order])
+        return ArrivalTable(at[order], kind[order], np.concatenate(ends)[order])
 
     def arrivals(self) -> list[Arrival]:
         """Return the arrivals by time. Every call gives the same."""
-        columns = self.columns()
-        classes = [self.classes[kind] for kind in columns.class_index]
-        whens = zip(columns.arrived_at.tolist(), columns.cancelled_at.tolist(), strict=True)
+        arrival_table = self.arrival_table()
+        classes = [self.classes[kind] for kind in arrival_table.class_index]
+        whens = zip(arrival_table.arrived_at.tolist(), arrival_table.cancelled_at.tolist(), strict=True)
         return [
             Arrival(at, each.name, each.request, None if end == np.inf else each.cancel_after, number)
             for number, (each, (at, end)) in enumerate(zip(classes, whens, strict=True))

@@ -39,7 +39,7 @@ class Command(TyperCommand):
         write_sections(sections, formatter)
 
 
-class Commands(TyperGroup):
+class CommandGroup(TyperGroup):
     """A group of commands that turns an expected error into one line on stderr and an exit code."""
 
     def __init__(self, **options: Any) -> None:
@@ -63,7 +63,7 @@ class _Group(typer.Typer):
         return super().command(name, cls=Command, **options)
 
 
-def group(name: str, *, help: str, add_completion: bool = False, cls: type[Commands] = Commands) -> typer.Typer:
+def group(name: str, *, help: str, add_completion: bool = False, cls: type[CommandGroup] = CommandGroup) -> typer.Typer:
     """Return a group of commands."""
     return _Group(
         name=name,

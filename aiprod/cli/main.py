@@ -8,7 +8,7 @@ from typing import Annotated, Any
 
 import typer
 
-from aiprod.cli.groups import Commands, Entry, LazyCommands, group, write_sections
+from aiprod.cli.groups import CommandGroup, Entry, LazyCommands, group, write_sections
 from aiprod.name_clash import check_name_clash
 from aiprod_components.errors import ConfigError
 
@@ -57,7 +57,7 @@ SECTIONS = {
 }
 
 
-class AllCommands(Commands):
+class AllCommands(CommandGroup):
     """Lists the commands of SECTIONS in the help, without importing their modules."""
 
     def __init__(self, **options: Any) -> None:

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 DEFAULT_FAMILY = "miniature"
 # A folder holds a model if it has one of these files. The names are repeated here, because the modules that define them are
 # slow to import.
-INDEX = "model_index.json"
+DIFFUSERS_INDEX = "model_index.json"
 MODULAR_INDEX = "modular_model_index.json"
 MODEL_FILE = "model.json"
 DENOISER_CONFIG = "denoiser.json"
@@ -63,7 +63,7 @@ def split_model(model: str, weights: str | None = None, *, plugins: Iterable[str
 
 def holds_model(folder: str) -> bool:
     """Return whether a folder has a model in diffusers' layout, or one that `aiprod train` made."""
-    return any(is_file(Path(plain_name(folder)) / file) for file in (INDEX, MODULAR_INDEX, MODEL_FILE, DENOISER_CONFIG))
+    return any(is_file(Path(plain_name(folder)) / file) for file in (DIFFUSERS_INDEX, MODULAR_INDEX, MODEL_FILE, DENOISER_CONFIG))
 
 
 def resolve_args(

@@ -32,7 +32,7 @@ from torch import nn
 
 from aiprod.capacity.gpus import GPUKind, find_gpu
 from aiprod.capacity.rehearsal.runner import Rehearsal
-from aiprod.cli.videos.inprocess import family_named, plan_request
+from aiprod.cli.videos.inprocess import family_for_planning, plan_request
 from aiprod_client.settings import VideoSettings
 from aiprod_components.architectures.aiprod.options import BackboneOptions
 from aiprod_components.architectures.ltx2.family import LTX2Family, ltx2_without_weights
@@ -165,7 +165,7 @@ def measure(settings: VideoSettings, device: torch.device, *, model: str, repeat
 
 
 def family_for(model: str) -> Family:
-    return ltx2_without_weights("2.3", "distilled") if model == "ltx2" else family_named(model)
+    return ltx2_without_weights("2.3", "distilled") if model == "ltx2" else family_for_planning(model)
 
 
 def plan_for(family: Family, settings: VideoSettings) -> Plan:

@@ -40,7 +40,7 @@ class Case:
         for application in self.applications:
             for name in {each["name"] for each in application["deployments"]} - {FAMILY}:
                 deployment = planned[_a_place_of(application, name)]
-                if deployment.replicas_by_pool:
+                if deployment.replicas_by_node_pool:
                     seats[f"{application['name']}.{name}"] = self._seat(deployment, calls)
         return seats
 
@@ -64,10 +64,10 @@ class Case:
                 on_ranks=self._on_ranks(place),
             )
         networks = {name: size for cost in costs.values() for name, size in cost.networks.items()}
-        pools = [pool for pool in self.layout.pools if pool.name in deployment.replicas_by_pool]
+        pools = [pool for pool in self.layout.pools if pool.name in deployment.replicas_by_node_pool]
         places = [(pool, number) for pool in pools for number in range(pool.max_gpus)]
         return Seat(
-            name="-".join(deployment.replicas_by_pool) if deployment.num_gpus > 0.5 else deployment.name,
+            name="-".join(deployment.replicas_by_node_pool) if deployment.num_gpus > 0.5 else deployment.name,
             cards=[
                 f"{pool.name}-{number}"
                 for pool, number in places

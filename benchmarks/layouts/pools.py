@@ -146,7 +146,7 @@ class Bench:
         with self._serving(self._whole(), whole_times) as url:
             whole = self._saturate(url, {"H100": WHOLE})
         whole_setting = replace(self._setting, times=whole_times)
-        work = work_of(whole_setting.model(), self._at_load(OVERLOAD).columns())
+        work = work_of(whole_setting.model(), self._at_load(OVERLOAD).arrival_table())
         denoising = sum(seconds for seconds, (_, stage) in zip(work, whole_setting.deployments, strict=True) if stage in DENOISERS)
         return result | {"price": {"pools": pools, "whole replicas": whole}, "denoising_share": denoising / sum(work)}
 
@@ -171,7 +171,7 @@ class Bench:
         traffic, model = self._setting.traffic, self._setting.model()
 
         def miss(percent: int) -> float:
-            work = work_of(model, traffic.scaled(load * percent / 100).columns())
+            work = work_of(model, traffic.scaled(load * percent / 100).arrival_table())
             return abs(max(seconds / count for seconds, count in zip(work, self._replicas, strict=True)) / traffic.seconds - load)
 
         return traffic.scaled(load * min(range(50, 200), key=miss) / 100)
@@ -184,7 +184,7 @@ class Bench:
         result, _ = self._send(url, traffic, seconds=self._seconds)
         rows, model = result["rows"], replace(self._setting.model(self._replicas), job_slots=SLOTS)
         real = {"p50": latency_at(rows, 0.5), "p95": latency_at(rows, 0.95), "a minute": result["throughput_per_minute"]}
-        outcomes = [simulate(replace(model, seed=seed), traffic.columns()) for seed in range(SEEDS)]
+        outcomes = [simulate(replace(model, seed=seed), traffic.arrival_table()) for seed in range(SEEDS)]
         runs = [
             {"p50": each.quantile(0.5), "p95": each.quantile(0.95), "a minute": throughput_of(each, traffic.seconds)} for each in outcomes
         ]

@@ -71,19 +71,19 @@ def scale() -> dict[str, Any]:
     }
     traffic = Traffic.model_validate({"name": "a million a day", "seconds": 86_400, "classes": [each]})
     setting = _ltx2("guided", traffic)
-    begun, columns = time.perf_counter(), traffic.columns()
+    begun, arrival_table = time.perf_counter(), traffic.arrival_table()
     arrived = time.perf_counter()
-    search = Search(setting.model(), parse_slo("p95=1h"), columns, traffic.seconds, max_replicas=[GPUS] * len(setting.deployments))
+    search = Search(setting.model(), parse_slo("p95=1h"), arrival_table, traffic.seconds, max_replicas=[GPUS] * len(setting.deployments))
     replicas = _filling(setting, search.min_replicas)
     starts, worked = time.perf_counter(), time.process_time()
-    outcome = simulate(setting.model(replicas), columns)
+    outcome = simulate(setting.model(replicas), arrival_table)
     ended, worked = time.perf_counter(), time.process_time() - worked
     plan = make_plan(setting, parse_slo("p95=20min"))
     planned = time.perf_counter()
     tasks = len(setting.graphs[0].tasks)
     return {
-        "videos": len(columns),
-        "steps": tasks * len(columns),
+        "videos": len(arrival_table),
+        "steps": tasks * len(arrival_table),
         "gpus": _gpus(setting, replicas),
         "replicas": dict(zip(map(".".join, setting.deployments), replicas, strict=True)),
         "seconds": {
@@ -200,12 +200,19 @@ def _concatenate(results: list[dict[str, Any]]) -> dict[str, Any]:
 
 
 def _judge(setting: Scenario, results: list[dict[str, Any]]) -> dict[str, Any]:
-    columns = setting.traffic.columns()
-    predicted = _figures(simulate(setting.model([1] * len(setting.deployments)), columns), setting.traffic.seconds)
+    arrival_table = setting.traffic.arrival_table()
+    predicted = _figures(simulate(setting.model([1] * len(setting.deployments)), arrival_table), setting.traffic.seconds)
     runs = [_measured(result) for result in results]
     median = {figure: statistics.median(run[figure] for run in runs) for figure in predicted}
     off = {figure: round(predicted[figure] / median[figure] - 1, 4) for figure in predicted}
-    return {"traffic": setting.traffic.name, "arrivals": len(columns), "predicted": predicted, "runs": runs, "median": median, "off": off}
+    return {
+        "traffic": setting.traffic.name,
+        "arrivals": len(arrival_table),
+        "predicted": predicted,
+        "runs": runs,
+        "median": median,
+        "off": off,
+    }
 
 
 def _figures(outcome: Outcome, seconds: float) -> dict[str, float]:

@@ -4,7 +4,7 @@ from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from aiprod.capacity.simulation.replicas import Call
+from aiprod.capacity.simulation.replicas import SimulatedCall
 from aiprod.capacity.simulation.scenario import Scenario
 from aiprod.capacity.simulation.simulator import Job, Simulation
 from deployments.autoscaling.demand import Rates, group, seconds_left
@@ -44,12 +44,14 @@ class Elastic(Simulation):
     """Calls `every_second`, which may scale the lines."""
 
     def __init__(self, setting: Scenario, lines: Sequence[Line], every_second: Callable[["Elastic"], object]) -> None:
-        super().__init__(replace(setting.model([line.ready for line in lines]), job_slots=setting.job_slots), setting.traffic.columns())
+        super().__init__(
+            replace(setting.model([line.ready for line in lines]), job_slots=setting.job_slots), setting.traffic.arrival_table()
+        )
         self.lines, self.now = tuple(lines), 0.0
         self._graphs, self._every_second, self._rates = setting.graphs, every_second, Rates()
         self._ended: dict[Job, list[str]] = {}  # the finished steps of each job that is queued or at work
-        self._left = len(self._columns)
-        self._clocks[0].at(0.0, self._tick, None)
+        self._left = len(self._arrival_table)
+        self._clocks[0].schedule(0.0, self._tick, None)
 
     def live_work(self) -> LiveWork:
         """Return the remaining work as dispatchers publish it, of queued jobs and of claimed ones."""
@@ -75,17 +77,17 @@ class Elastic(Simulation):
             replicas.resize(line.ready, now)
             line.replica_seconds += TICK * (line.target + replicas.draining)
         if self._left:
-            self._clocks[0].at(now + TICK, self._tick, None)
+            self._clocks[0].schedule(now + TICK, self._tick, None)
 
     def _wait_for_slot(self, job: Job, now: float) -> None:
         self._ended[job] = []
         super()._wait_for_slot(job, now)
 
-    def _answer(self, call: Call, now: float) -> None:
+    def _on_call_ended(self, call: SimulatedCall, now: float) -> None:
         task = self._graphs[call.job.class_index].tasks[call.visit_index]
         self._rates.note(task.family, task.stage, units=task.units, seconds=call.worked_seconds)
         self._ended[call.job].append(task.step)
-        super()._answer(call, now)
+        super()._on_call_ended(call, now)
 
     def _finish(self, job: Job, now: float) -> None:
         del self._ended[job]

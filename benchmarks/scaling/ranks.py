@@ -23,10 +23,10 @@ import httpx2
 import numpy as np
 
 from aiprod.capacity.calibration import write_times
-from aiprod.capacity.simulation.model import Model, ReplicaGPUs, StageQueue, StageVisit
+from aiprod.capacity.simulation.model import QueueingModel, ReplicaGPUs, StageQueue, StageVisit
 from aiprod.capacity.simulation.simulator import simulate
 from aiprod.capacity.timing.times import StageTime, Times
-from aiprod.capacity.traffic import ArrivalColumns
+from aiprod.capacity.traffic import ArrivalTable
 from aiprod_components.architectures import EXTRA_ARCHITECTURE_VARIABLE
 from aiprod_components.stage_table import STAGES
 from aiprod_components.stages.distributed.subgroup_sizes import subgroup_sizes
@@ -125,8 +125,8 @@ def plan(denoiser: dict[str, Any], arrivals: list[float]) -> dict[str, float]:
         accepts = denoiser["max_ongoing_requests"]
         lines.append(StageQueue(stage, denoiser.get("num_replicas", 1), max_ongoing_calls=accepts, replica_gpus=seats, min_ranks=min_ranks))
         visits.append(StageVisit(number, seconds, inputs=inputs, steps=STEPS, time_fraction_by_ranks=on_ranks))
-    columns = ArrivalColumns(np.array(arrivals), np.zeros(len(arrivals), dtype=np.int64), np.full(len(arrivals), np.inf))
-    outcome = simulate(Model(tuple(lines), (tuple(visits),), (0,), job_slots=SLOTS), columns)
+    arrival_table = ArrivalTable(np.array(arrivals), np.zeros(len(arrivals), dtype=np.int64), np.full(len(arrivals), np.inf))
+    outcome = simulate(QueueingModel(tuple(lines), (tuple(visits),), (0,), job_slots=SLOTS), arrival_table)
     return {"planned p50 s": outcome.quantile(0.5), "planned p95 s": outcome.quantile(0.95)}
 
 

@@ -7,7 +7,7 @@ The request is made in two steps, with random weights where the family ships non
 
 import sys
 
-from aiprod.cli.videos.inprocess import family_named, plan_request
+from aiprod.cli.videos.inprocess import family_for_planning, plan_request
 from aiprod_client.settings import VideoSettings
 from benchmarks.measuring import read_options, save
 from testbed.instruments.allocator_memory import compare
@@ -15,7 +15,7 @@ from testbed.instruments.allocator_memory import compare
 
 def main() -> None:
     options = read_options(__doc__, model="miniature", size="256x256", frames=33)
-    family = family_named(options.model)
+    family = family_for_planning(options.model)
     settings = VideoSettings(model=options.model, size=options.size, num_frames=options.frames, num_inference_steps=2, seed=1)
     rows = list(compare(family, plan_request("a red ball rolls", settings, family=family).plan))
     for row in rows:

@@ -68,7 +68,7 @@ def _needs(run: ModelRun) -> RunNeeds:
 def _on_an_h100(film: bytes, folder: Path) -> dict[str, Any]:
     """Compute 150 hours with 16 cores, from the measured costs of the clips that splitting makes."""
     films = _copies(film, 1, folder / "films")
-    (split,) = split_videos([films / "0.mp4"], folder / "split", below=films, longest=5.0, side=720, watch=lambda seconds: None)
+    (split,) = split_videos([films / "0.mp4"], folder / "split", source_root=films, longest=5.0, side=720, watch=lambda seconds: None)
     run = _plan(_copies(split.clips[0].read_bytes(), 4, folder / "clips"), new_model="specified", card="h100", hours=150, threads=16)
     needs = _needs(run)
     whole = needs.time_left(run.recipe.trained_parts)

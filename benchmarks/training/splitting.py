@@ -48,7 +48,7 @@ def main() -> None:
 
 def _split(films: Sequence[Path]) -> None:
     with tempfile.TemporaryDirectory() as output:
-        results = list(split_videos(films, Path(output), below=films[0].parent, longest=5.0, side=720, watch=lambda seconds: None))
+        results = list(split_videos(films, Path(output), source_root=films[0].parent, longest=5.0, side=720, watch=lambda seconds: None))
         assert all(result.clips for result in results)
 
 

@@ -7,7 +7,7 @@ from aiprod.capacity.layouts.planner import plan_layout
 from aiprod.capacity.pools import Pools, parse_gpus
 from aiprod.cli.k8s.overlay_commands import warn
 from aiprod.kubernetes.overlay.files import overlay_files
-from aiprod.kubernetes.overlay.renderer import CONFIG, POOLS, render, write_files
+from aiprod.kubernetes.overlay.renderer import CONFIG_FILE, POOLS_FILE, render, write_files
 from aiprod.kubernetes.overlay.site import Site
 from aiprod_components.families.base import Family
 from aiprod_components.stage_table import SAMPLING_STAGES, VAE_STAGES
@@ -59,7 +59,7 @@ def planned(overlay: str) -> dict[str, str]:
     costs = costs_of_overlay(overlay)
     given = Pools(pools=parse_gpus(GPUS))
     files = overlay_files(plan_layout(costs, given.pools, form="pools"), SITE, given)
-    return {file: files[file] for file in (CONFIG, POOLS)}
+    return {file: files[file] for file in (CONFIG_FILE, POOLS_FILE)}
 
 
 if __name__ == "__main__":

@@ -27,7 +27,7 @@ Options = dict[str, Any]  # a part of a Serve config, such as an application or 
 
 REPLICA_CPUS = 0.02  # `num_cpus` of a replica; Ray does not enforce it, and a small value lets the replica start on any node
 # If replicas share a GPU, one of them requests this fraction, so that Ray does not consider an occupied GPU to be free.
-MAIN_REPLICA_FRACTION = 0.9
+MAIN_REPLICA_NUM_GPUS = 0.9
 # The fewest ranks that a multi-GPU replica may give to one video. With 1, each GPU needs the memory for a whole video.
 MIN_RANKS = 1
 # The autoscaler aims to finish all pending work in this time. It is long, because a new replica needs a node and its weights.
@@ -50,7 +50,7 @@ def machine_applications(layout: Layout, gpus: Sequence[int], *, threads: int) -
 
     `gpus[i]` is the machine's index of the layout's GPU number i.
     """
-    placed = [each for each in layout.deployments if each.replicas_by_pool and not each.is_on_cpu]  # the deployments that run on a GPU
+    placed = [each for each in layout.deployments if each.replicas_by_node_pool and not each.is_on_cpu]  # the deployments that run on a GPU
     no_gpu_is_shared = all(each.num_gpus == 1 for each in placed)
     uses_all_gpus_of_one_kind = len(layout.pools) == 1 and layout.pools[0].max_gpus == len(gpus)
     # All deployments on GPUs must list their GPUs, unless Ray may choose. Ray chooses if there is only one GPU, if the GPUs
@@ -85,9 +85,9 @@ def _requested_fractions(placed: Sequence[Deployment]) -> dict[str, float]:
     for each in sharing:
         if each.replica_count <= left:
             left -= each.replica_count
-            fractions[each.name] = MAIN_REPLICA_FRACTION
+            fractions[each.name] = MAIN_REPLICA_NUM_GPUS
         else:
-            fractions[each.name] = equal_fraction(replicas, of=1 - MAIN_REPLICA_FRACTION)
+            fractions[each.name] = equal_fraction(replicas, of=1 - MAIN_REPLICA_NUM_GPUS)
     return fractions
 
 
@@ -106,10 +106,10 @@ def cluster_applications(
     exchanged = _exchanged_gpus(layout)
     options: dict[str, Options] = {}
     for each in layout.deployments:
-        cpus = [pool.cpus or 1 for pool in layout.pools if pool.name in each.replicas_by_pool]
+        cpus = [pool.cpus or 1 for pool in layout.pools if pool.name in each.replicas_by_node_pool]
         threads = min(*cpus, MAX_THREADS) if cpus else 1
         own = _options(each, layout, threads=threads, is_single=not scales and each.replica_count == 1)
-        selector = _selector(list(each.replicas_by_pool) or [cpu_pool])
+        selector = _selector(list(each.replicas_by_node_pool) or [cpu_pool])
         if each.ranks_per_replica > 1:
             own["placement_group_bundle_label_selector"] = list(selector.values())
         else:
@@ -122,7 +122,7 @@ def cluster_applications(
         elif each.is_on_cpu:
             own["max_replicas_per_node"] = _per_node(each, layout)
         if scales:
-            keeps_idle_gpus = not exchanged.keys().isdisjoint(each.replicas_by_pool)
+            keeps_idle_gpus = not exchanged.keys().isdisjoint(each.replicas_by_node_pool)
             options[each.name] = {"autoscaling_config": _scaling(each, layout, keeps_idle_gpus=keeps_idle_gpus), **own}
         else:
             options[each.name] = {"num_replicas": each.replica_count or 1, **own}
@@ -140,10 +140,10 @@ def _exchanged_gpus(layout: Layout) -> dict[str, Options]:
     """Return the autoscaling policy's `cards` option for each pool whose GPUs move between models. Pools may have the same."""
     exchanged: dict[str, Options] = {}
     for pool in layout.pools:
-        swapping = [each for each in layout.deployments if each.swaps_gpus and pool.name in each.replicas_by_pool]
+        swapping = [each for each in layout.deployments if each.swaps_gpus and pool.name in each.replicas_by_node_pool]
         if len({each.stage_ids[0].family for each in swapping}) > 1:
             names = [".".join(_served_as(each, layout)) for each in swapping]
-            count = sum(each.max_gpus for each in layout.pools if each.name in swapping[0].replicas_by_pool)
+            count = sum(each.max_gpus for each in layout.pools if each.name in swapping[0].replicas_by_node_pool)
             reading = max(each.weight_bytes for each in swapping) / READ_BYTES_PER_SECOND
             exchanged[pool.name] = {
                 "count": count,
@@ -154,7 +154,7 @@ def _exchanged_gpus(layout: Layout) -> dict[str, Options]:
 
 
 def _nodes_of(deployment: Deployment, layout: Layout) -> int:
-    return sum(pool.max for pool in layout.pools if pool.name in deployment.replicas_by_pool)
+    return sum(pool.max for pool in layout.pools if pool.name in deployment.replicas_by_node_pool)
 
 
 def _per_node(deployment: Deployment, layout: Layout) -> int:
@@ -168,7 +168,7 @@ def _scaling(deployment: Deployment, layout: Layout, *, keeps_idle_gpus: bool) -
     Each deployment starts with one replica at most. KubeRay serves nobody until all first replicas run.
     """
     count = deployment.replica_count
-    gpus = sum(pool.max_gpus for pool in layout.pools if pool.name in deployment.replicas_by_pool)
+    gpus = sum(pool.max_gpus for pool in layout.pools if pool.name in deployment.replicas_by_node_pool)
     if keeps_idle_gpus and deployment.swaps_gpus:
         return {"min_replicas": 1, "max_replicas": gpus, **NO_SCALING_DELAYS}
     maximum = count if deployment.swaps_gpus else max(gpus, 1)
@@ -182,7 +182,7 @@ def _scaling(deployment: Deployment, layout: Layout, *, keeps_idle_gpus: bool) -
 def _options(deployment: Deployment, layout: Layout, *, threads: int, is_single: bool) -> Options:
     """Return the options that a deployment has on a machine and in a cluster."""
     options = _on_cpu(threads)
-    if not deployment.replicas_by_pool:
+    if not deployment.replicas_by_node_pool:
         return options
     if not deployment.is_on_cpu:
         options["ray_actor_options"]["num_gpus"] = 1 if deployment.num_gpus == 1 else deployment.num_gpus

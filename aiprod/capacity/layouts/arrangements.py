@@ -212,12 +212,12 @@ def _with_fewer(process: Process, steady_state: SteadyState) -> Iterator[list[As
     assignments = sorted(
         steady_state.assignments, key=lambda assignment: -sum(steady_state.replica_seconds[each] for each in assignment.processes)
     )
-    pools = dict.fromkeys(assignment.planned_pool for assignment in reversed(assignments) if process in assignment.processes)
+    pools = dict.fromkeys(assignment.node_pool_name for assignment in reversed(assignments) if process in assignment.processes)
     for count, pool in product(range(1, steady_state.replicas(process)), pools):
         left = count
         changed: list[Assignment] = []
         for assignment in assignments:
-            retained = min(left, assignment.gpu_count) if assignment.planned_pool == pool and process in assignment.processes else 0
+            retained = min(left, assignment.gpu_count) if assignment.node_pool_name == pool and process in assignment.processes else 0
             left -= retained
             others = tuple(each for each in assignment.processes if each is not process)
             changed.append(replace(assignment, gpu_count=retained))

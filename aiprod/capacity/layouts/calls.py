@@ -20,7 +20,7 @@ from deployments.jobs.work import task_graph_of
 ENCODING_CORES = 2  # CPU cores assumed to encode one video file
 
 
-def queued_seconds(family: Family, stage: str, needs: StageNeeds, gpu: GPUKind) -> float:
+def seconds_at_full_load(family: Family, stage: str, needs: StageNeeds, gpu: GPUKind) -> float:
     """Return a stage's seconds per request when its queue is always full. `needs` is the stage's work in the rehearsal.
 
     The result is the GPU's time, or the CPU's time to launch the kernels if that is longer. A sampling stage launches
@@ -36,26 +36,26 @@ def calls_of(plan: Plan, rehearsals: Mapping[str, Rehearsal], gpus: Sequence[GPU
     `rehearsals` has the rehearsal of each family that runs some of the plan's steps.
     """
     # How each family divides a sampler step among ranks.
-    sharings = {name: parallelism_of(each.family) if with_ranks else Parallelism() for name, each in rehearsals.items()}
+    parallelisms = {name: parallelism_of(each.family) if with_ranks else Parallelism() for name, each in rehearsals.items()}
     calls: list[CallCost] = []
     for task, step in zip(task_graph_of(plan).tasks, plan.steps, strict=True):
         family = rehearsals[task.family].family
         needs = rehearsals[task.family].steps[step.name]
-        sharing = sharings[task.family]
-        # The numbers of ranks, above 1, on which a call may run. `rank_counts` lists how many ranks a replica may have.
+        parallelism = parallelisms[task.family]
+        # The numbers of ranks, above 1, on which a call may run. `parallelism.rank_counts` lists how many ranks a replica may have.
         # The replica may give the call all of its ranks, or only a subgroup.
-        sizes = sorted({size for count in sharing.rank_counts for size in subgroup_sizes(count)} - {1})
-        on_ranks: dict[str, dict[int, float]] = {}  # the call's relative time, by kind of GPU and by number of ranks
+        rank_counts = sorted({size for count in parallelism.rank_counts for size in subgroup_sizes(count)} - {1})
+        time_fraction_by_ranks: dict[str, dict[int, float]] = {}  # the call's relative time, by kind of GPU and by number of ranks
         # Samplers can run on several ranks, and so can the VAE decoder of a family that supports it.
         takes_ranks = task.stage in SAMPLING_STAGES or (type(step.call) is DecodeVideo and family.sharing_error(task.stage) is None)
-        gpus_to_time = gpus if sizes and takes_ranks else ()
+        gpus_to_time = gpus if rank_counts and takes_ranks else ()
         for gpu in gpus_to_time:
             if isinstance(step.call, DecodeVideo):
-                seconds = {size: decoding_seconds(step.call.video, needs, gpu, ranks=size) for size in sizes}
+                seconds = {size: decoding_seconds(step.call.video, needs, gpu, ranks=size) for size in rank_counts}
             else:
-                seconds = {size: sharing.seconds(step.call, plan.work_of(step), needs, gpu, ranks=size) for size in sizes}
+                seconds = {size: parallelism.seconds(step.call, plan.work_of(step), needs, gpu, ranks=size) for size in rank_counts}
             # Store each time as a fraction of the time on one GPU. If the time on one GPU is 0, the fraction is 1.
-            on_ranks[gpu.timing_key] = {size: each / (needs.seconds(gpu) or each) for size, each in seconds.items()}
+            time_fraction_by_ranks[gpu.timing_key] = {size: each / (needs.seconds(gpu) or each) for size, each in seconds.items()}
         cost = CallCost(
             stage=task.stage,
             family=None if step.other_family is None else task.family,
@@ -64,8 +64,8 @@ def calls_of(plan: Plan, rehearsals: Mapping[str, Rehearsal], gpus: Sequence[GPU
             units=task.units,
             input_bytes=task.input_bytes,
             seconds={gpu.timing_key: needs.seconds(gpu) for gpu in gpus},
-            batched={gpu.timing_key: queued_seconds(family, task.stage, needs, gpu) for gpu in gpus},
-            on_ranks=on_ranks,
+            batched={gpu.timing_key: seconds_at_full_load(family, task.stage, needs, gpu) for gpu in gpus},
+            on_ranks=time_fraction_by_ranks,
             host=needs.host_cpu_seconds / ENCODING_CORES,
         )
         calls.append(cost)

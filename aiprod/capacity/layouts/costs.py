@@ -3,6 +3,8 @@
 Seconds, and the bytes that are copied from RAM to the GPU, are given per video. They are averaged over all videos
 that the server is expected to make, including the videos of other models. For example, if a model gets a third of
 the requests and a stage takes 30 seconds for each, that stage is listed with 10 seconds.
+
+The fields' names are keys of stored JSON, such as `testbed/instruments/stage_costs.json`.
 """
 
 from collections.abc import Iterable, Mapping
@@ -40,7 +42,7 @@ class StageCost(Strict):
     """The memory and time that one stage needs.
 
     networks      the weight bytes of each network on the GPU; identical networks have the same key
-    ways          the ways to run it, from the most memory to the least; a VAE has one for each tile size
+    ways          its `RunMode`s, from the most memory to the least; a VAE has one for each tile size
     host_seconds  CPU seconds in addition to the GPU's time
     offloaded     bytes of RAM for weights that are offloaded, and copied to the GPU in each pass
     streamed      bytes that these copies add up to for one video
@@ -104,7 +106,7 @@ class Variant(Strict):
         return self.options.get("offload") == GROUP_OFFLOAD
 
     @property
-    def sacrifice(self) -> int:
+    def saving_penalty(self) -> int:
         """What it gives up to save memory: 0 nothing, 1 exact frames (FP8), 2 speed (offloading in every pass)."""
         return 2 if self.offloads_blocks else int("precision" in self.options)
 

@@ -22,7 +22,7 @@ class CPUStage:
     stage_id: StageId
     cost: StageCost
     compute_seconds: float  # for an average video
-    planned_pool: str  # the name of its node pool
+    node_pool_name: str
 
     @property
     def cpu_seconds(self) -> float:
@@ -38,7 +38,7 @@ class CPUStage:
         return Deployment(
             str(self.stage_id),
             (self.stage_id,),
-            {self.planned_pool: count},
+            {self.node_pool_name: count},
             num_gpus=0,
             utilization=self.cpu_seconds / count / period_seconds,
         )
@@ -53,7 +53,7 @@ def find_cpu_stages(stages: Mapping[StageId, StageCost], steady_state: SteadySta
     pools: dict[StageId, str] = {}
     for assignment in largest_first:
         for process in assignment.processes:
-            pools = dict.fromkeys(process.stages, assignment.planned_pool) | pools
+            pools = dict.fromkeys(process.stages, assignment.node_pool_name) | pools
     return [
         CPUStage(stage_id, cost, cost.ways[0].seconds[gpu.timing_key], pools[StageId(stage_id.family, "vae_decoder")])
         for stage_id, cost in stages.items()

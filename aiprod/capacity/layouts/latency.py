@@ -13,7 +13,7 @@ from aiprod.capacity.plan import SEARCH_ARRIVALS, densest_part, smallest
 from aiprod.capacity.pools import Pool
 from aiprod.capacity.simulation.simulator import simulate
 from aiprod.capacity.slo import QUANTILES, Slo
-from aiprod.capacity.traffic import ArrivalColumns, Traffic
+from aiprod.capacity.traffic import ArrivalTable, Traffic
 from aiprod_components.errors import InvalidRequestError
 
 SHOWN_LOADS = (0.3, 0.6, 0.9)  # without a traffic file, latencies are reported at these fractions of the max throughput
@@ -81,7 +81,7 @@ def simulate_traffic(costs: Costs, layout: Layout, traffic: Traffic, slo: Slo | 
     """Simulate the densest part of a traffic whose requests the costs have. Cancelled requests do not count in its rate."""
     bodies = [request.body for _, request in requests_of(costs)]
     classes = np.array([bodies.index(each.request) for each in traffic.classes])
-    whole = traffic.columns()
+    whole = traffic.arrival_table()
     part = densest_part(whole)
     rate = 3600 * int(np.isinf(whole.cancelled_at).sum()) / traffic.seconds
     return _simulate(costs, layout, replace(part, class_index=classes[part.class_index]), rate, slo)
@@ -95,13 +95,13 @@ def simulate_rate(costs: Costs, layout: Layout, videos_per_hour: float, slo: Slo
     at = np.cumsum(gaps / gaps.mean()) * 3600 / videos_per_hour
     fractions = np.array([request.share for _, request in requests_of(costs)])
     kinds = rng.choice(len(fractions), size=count, p=fractions / fractions.sum())
-    return _simulate(costs, layout, ArrivalColumns(at, kinds, np.full(count, np.inf)), videos_per_hour, slo)
+    return _simulate(costs, layout, ArrivalTable(at, kinds, np.full(count, np.inf)), videos_per_hour, slo)
 
 
-def _simulate(costs: Costs, layout: Layout, columns: ArrivalColumns, rate: float, slo: Slo | None) -> Latency:
-    outcome = simulate(queueing_model_of(costs, layout), columns)
+def _simulate(costs: Costs, layout: Layout, arrival_table: ArrivalTable, rate: float, slo: Slo | None) -> Latency:
+    outcome = simulate(queueing_model_of(costs, layout), arrival_table)
     quantiles = sorted({*QUANTILES, *(slo.max_seconds if slo else ())})
-    return Latency(rate, len(columns), outcome.quantiles(quantiles))
+    return Latency(rate, len(arrival_table), outcome.quantiles(quantiles))
 
 
 def _with_fixed_replicas(layout: Layout) -> Layout:

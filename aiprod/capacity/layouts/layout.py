@@ -43,7 +43,7 @@ class Deployment:
 
     name: str
     stage_ids: tuple[StageId, ...]  # the same stage of one or more families, or all stages of a shared process
-    replicas_by_pool: Mapping[str, int]  # the replica count on each node pool (`Pool.name`); empty if the stage's weights are missing
+    replicas_by_node_pool: Mapping[str, int]  # by `Pool.name`; empty if the stage's weights are missing
     num_gpus: float  # what a replica requests from Ray; 0 if it needs no GPU, or borrows one
     utilization: float  # the fraction of the time for which a replica uses its GPU
     gpu_indices: tuple[int, ...] = ()  # the GPUs that the replicas run on, as indices into `Layout.gpu_kinds`
@@ -57,12 +57,12 @@ class Deployment:
 
     @property
     def replica_count(self) -> int:
-        return sum(self.replicas_by_pool.values())
+        return sum(self.replicas_by_node_pool.values())
 
     @property
     def is_on_cpu(self) -> bool:
         """Whether its replicas run on the nodes of a GPU pool, but use no GPU."""
-        return bool(self.replicas_by_pool) and not self.num_gpus and not self.borrowed_gpu_indices
+        return bool(self.replicas_by_node_pool) and not self.num_gpus and not self.borrowed_gpu_indices
 
 
 @dataclass(frozen=True)

@@ -3,7 +3,7 @@
 Two forms of layout are compared. In "shared", each GPU has one process that runs all stages. In "pools", each stage has
 its own deployment. The class `Pool` means something else: a set of equal nodes in the cluster.
 
-Two ways to save memory have a price, which the code calls a "sacrifice": FP8 changes the frames, and offloading slows
+Two ways to save memory have a penalty (`Variant.saving_penalty`): FP8 changes the frames, and offloading slows
 every step. A model gets these options only if no layout fits without them.
 """
 
@@ -54,16 +54,16 @@ def plan_layout(
     """
     supplies = [_supply_of(pool, costs) for pool in with_gpus(pools)]  # each pool's GPUs, with their speed for these models
     found: dict[LayoutForm, Layout | str] = {}  # each form's best layout, or the reason why none fits
-    sacrifices: dict[LayoutForm, int] = {}  # each form's sacrifice, summed over the models; lower is better
+    penalties: dict[LayoutForm, int] = {}  # each form's saving penalty, summed over the models; lower is better
     for each in FORMS:
         best = _best_within_ram(costs.models, supplies, each, machine)
         if best is None:
             found[each] = _explain_no_fit(costs.models, supplies, each, machine)
         else:
             found[each] = size_layout(costs.models, best.variants, best.steady_state, supplies, machine)
-            sacrifices[each] = sum(variant.sacrifice for variant in best.variants)
+            penalties[each] = sum(variant.saving_penalty for variant in best.variants)
     # `costs.source` says where the times come from. It is None if the stages' times are unknown.
-    chosen_form = form or _better_form(found, sacrifices, is_timed=costs.source is not None)
+    chosen_form = form or _better_form(found, penalties, is_timed=costs.source is not None)
     chosen = found.pop(chosen_form)
     if isinstance(chosen, str):
         raise ConfigError(chosen)
@@ -98,8 +98,8 @@ def plan_groups(
     pooled = _best_within_ram(costs.models, supplies, "pools", machine)
     choices = [] if pooled is None else _pools_with_groups(costs.models, pooled.variants, supplies, machine, node_gpus=gpus)
     if len(costs.models) == 1 and (best := pooled or _best_within_ram(costs.models, supplies, "shared", machine)):
-        sacrifice = best.variants[0].sacrifice
-        groups = shared_groups(costs.models[0], supplies, sacrifice=sacrifice, node_gpus=gpus, is_one_machine=machine is not None)
+        saving_penalty = best.variants[0].saving_penalty
+        groups = shared_groups(costs.models[0], supplies, saving_penalty=saving_penalty, node_gpus=gpus, is_one_machine=machine is not None)
         choices += [[Candidate([variant], find_steady_state(assignments)) for assignments in found] for variant, found in groups]
     held = ([each for each in candidates if _weight_bytes_in_ram(each) <= ram_bytes] for candidates in choices)
     chosen = [_choose(candidates, traffic_may_shift=False) for candidates in held if candidates]
@@ -116,10 +116,10 @@ def _pools_with_groups(
 ) -> list[list[Candidate]]:
     """Return the candidates for each size of the groups, the largest first.
 
-    Other variants with the sacrifice of the `best` are tried too: a video of a `split` denoiser has only the ranks of one half at a time.
+    Other variants with the penalty of the `best` are tried too: a video of a `split` denoiser has only the ranks of one half at a time.
     """
     pairs = zip(models, best, strict=True)
-    tried = [[each for each in model.variants if each.sacrifice == variant.sacrifice] for model, variant in pairs]
+    tried = [[each for each in model.variants if each.saving_penalty == variant.saving_penalty] for model, variant in pairs]
     by_size = defaultdict[tuple[int, ...], list[Candidate]](list)
     for variants in _first_and_last(tried):
         processes = stage_processes(_stages_of(models, variants))
@@ -138,7 +138,7 @@ def _supply_of(pool: Pool, costs: Costs) -> GPUSupply:
 
 def _better_form(
     found: Mapping[LayoutForm, Layout | str],
-    sacrifices: Mapping[LayoutForm, int],
+    penalties: Mapping[LayoutForm, int],
     *,
     is_timed: bool,
 ) -> LayoutForm:
@@ -148,8 +148,8 @@ def _better_form(
         return "shared"
     if isinstance(shared, str):
         return "pools"
-    if sacrifices["shared"] != sacrifices["pools"]:
-        return min(FORMS, key=sacrifices.__getitem__)
+    if penalties["shared"] != penalties["pools"]:
+        return min(FORMS, key=penalties.__getitem__)
     # Shared processes that keep their GPUs busy do so for other requests too, which pools may not.
     enough = TARGET_GPU_UTILIZATION if shared.gpu_utilization >= TARGET_GPU_UTILIZATION else 1.0
     is_slower = shared.videos_per_hour < enough * pools.videos_per_hour
@@ -167,7 +167,7 @@ def _best_within_ram(
     left = sorted(supplies, key=lambda each: -each.videos_per_second)
     while left:
         is_possible = False
-        for candidates in _candidates_by_sacrifice(models, left, form):
+        for candidates in _candidates_by_penalty(models, left, form):
             is_possible |= bool(candidates)
             if held := [each for each in candidates if _weight_bytes_in_ram(each) <= ram_bytes]:
                 return _choose(held, traffic_may_shift=machine is None and len(models) > 1)
@@ -196,15 +196,15 @@ def _weight_bytes_in_ram(candidate: Candidate) -> float:
     return total
 
 
-def _candidates_by_sacrifice(
+def _candidates_by_penalty(
     models: Sequence[ModelCost],
     supplies: Sequence[GPUSupply],
     form: LayoutForm,
 ) -> Iterator[list[Candidate]]:
-    """Yield the candidates without sacrifices. Then the model with the largest stage makes one more."""
+    """Yield the candidates without a penalty. Then the model with the largest stage takes its next higher penalty."""
     left = [list(model.variants) for model in models]
     while True:
-        tried = [[each for each in own if each.sacrifice == own[0].sacrifice] for own in left]
+        tried = [[each for each in own if each.saving_penalty == own[0].saving_penalty] for own in left]
         yield [
             Candidate(variants, find_steady_state(assignments))
             for variants in _first_and_last(tried)
@@ -255,14 +255,14 @@ def _choose(candidates: Sequence[Candidate], *, traffic_may_shift: bool) -> Cand
     def can_shift(candidate: Candidate) -> bool:
         samplers = defaultdict[tuple[GPUSupply, str], set[Process]](set)
         for assignment in sampling(candidate):
-            samplers[assignment.supply, assignment.planned_pool].update(each for each in assignment.processes if each.is_sampler)
+            samplers[assignment.supply, assignment.node_pool_name].update(each for each in assignment.processes if each.is_sampler)
         different = {(supply, frozenset(each)) for (supply, _), each in samplers.items()}
         return len(different) == len({supply for supply, _ in samplers})
 
     def expense(candidate: Candidate) -> tuple[float, ...]:
         assignments = candidate.steady_state.assignments
         options = sum(len(each.options) for each in candidate.variants)
-        pools = len({assignment.planned_pool for assignment in assignments})
+        pools = len({assignment.node_pool_name for assignment in assignments})
         return (
             sum(assignment.gpu_count for assignment in assignments),
             options,

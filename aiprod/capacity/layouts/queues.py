@@ -12,7 +12,7 @@ from aiprod.capacity.layouts.layout import Deployment, Layout, StageId
 from aiprod.capacity.layouts.processes import Process, divide_memory
 from aiprod.capacity.layouts.shared_group import shared_group
 from aiprod.capacity.layouts.throughput import MIN_SECONDS
-from aiprod.capacity.simulation.model import Model, ReplicaGPUs, StageQueue, StageVisit
+from aiprod.capacity.simulation.model import QueueingModel, ReplicaGPUs, StageQueue, StageVisit
 from deployments.config.defaults import MAX_BATCH_SIZE
 
 
@@ -21,8 +21,8 @@ def requests_of(costs: Costs) -> list[tuple[ModelCost, RequestCost]]:
     return [(model, request) for model in costs.models for request in model.requests]
 
 
-def queueing_model_of(costs: Costs, layout: Layout, *, seed: int = 0) -> Model:
-    """Return the queueing model of a layout, with all of its replicas running. `Model` is the simulator's input, not a video model."""
+def queueing_model_of(costs: Costs, layout: Layout, *, seed: int = 0) -> QueueingModel:
+    """Return the queueing model of a layout, with all of its replicas running."""
     deployments = [_SimulatedDeployment(each, costs, layout) for each in layout.deployments if each.gpu_indices or each.is_on_cpu]
     # For each stage: the index of its queue in the model, and the description of its deployment.
     by_stage = {stage_id: (number, each) for number, each in enumerate(deployments) for stage_id in each.process.stages}
@@ -40,7 +40,9 @@ def queueing_model_of(costs: Costs, layout: Layout, *, seed: int = 0) -> Model:
         jobs.append(tuple(visits))
     # For each entry of `jobs`: the index of its video model in `costs.models`.
     families = tuple(number for number, model in enumerate(costs.models) for _ in model.requests)
-    return Model(tuple(each.queue for each in deployments), tuple(jobs), families, costs.overhead, job_slots=layout.job_slots, seed=seed)
+    return QueueingModel(
+        tuple(each.queue for each in deployments), tuple(jobs), families, costs.overhead, job_slots=layout.job_slots, seed=seed
+    )
 
 
 class _SimulatedDeployment:

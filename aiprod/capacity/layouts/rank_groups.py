@@ -70,22 +70,24 @@ def group_arrangements(
 
 
 def shared_groups(
-    model: ModelCost, supplies: Sequence[GPUSupply], *, sacrifice: int, node_gpus: int, is_one_machine: bool
+    model: ModelCost, supplies: Sequence[GPUSupply], *, saving_penalty: int, node_gpus: int, is_one_machine: bool
 ) -> Iterator[tuple[Variant, list[list[Assignment]]]]:
     """Yield the arrangements in which a model's heavy stages share one group, each with the variant that it needs.
 
-    For each group size, largest first, it takes the variants that fit and give up the least to save memory (`Variant.sacrifice`).
-    No variant gives up more than `sacrifice`, except for offloading: that changes no frame, and the simulation counts its time.
+    For each group size, largest first, it takes the variants that fit and give up the least to save memory (`Variant.saving_penalty`).
+    No variant gives up more than `saving_penalty`, except for offloading: that changes no frame, and the simulation counts its time.
     """
     fastest = max(supplies, key=lambda each: each.videos_per_second)
     calls = [call for request in model.requests for call in request.calls if call.stage in SAMPLING_STAGES]
-    allowed = [each for each in model.variants if "split" not in each.options and (each.sacrifice <= sacrifice or each.offloads_blocks)]
+    allowed = [
+        each for each in model.variants if "split" not in each.options and (each.saving_penalty <= saving_penalty or each.offloads_blocks)
+    ]
     machine_gpus = fastest.gpu_count if is_one_machine else min(node_gpus, fastest.gpu_count)
     for size in sorted(model.ranks, reverse=True):
         if size > machine_gpus or all(call.on_ranks[fastest.gpu_kind.timing_key][size] > MAX_TIME_FRACTION for call in calls):
             continue
         groups = _SharedGroups(model, supplies, size, machine_gpus, is_one_machine)
-        for _, variants in groupby(allowed, key=lambda each: each.sacrifice):
+        for _, variants in groupby(allowed, key=lambda each: each.saving_penalty):
             if found := list(groups.arrange(variants)):
                 yield from found
                 break
@@ -225,7 +227,7 @@ def _beside_ranks(sampling: Sequence[Assignment], others: Sequence[Process]) -> 
                 host.supply,
                 assignment.gpu_count * host.gpu_count // sampler.ranks,
                 (sampler, *assignment.processes),
-                host.planned_pool,
+                host.node_pool_name,
                 positions,
             )
         )

@@ -9,7 +9,7 @@ from itertools import chain, repeat
 from typing import Any
 
 from aiprod.capacity.gpus import GPUS, GPUKind
-from aiprod.capacity.layouts.calls import calls_of, queued_seconds
+from aiprod.capacity.layouts.calls import calls_of, seconds_at_full_load
 from aiprod.capacity.layouts.costs import Costs, RequestCost, RunMode, computed_from
 from aiprod.capacity.layouts.variants import ModelWork, StageWork, costs_of, make_family_for_layout, with_options
 from aiprod.capacity.layouts.workload import TypicalRequest, plan_requests
@@ -84,7 +84,7 @@ def rehearse_work(
     done: dict[str, list[RehearsedRequest]] = {name: [] for name in by_name}  # the requests for which each family runs steps
     for (each, fraction), body in zip(planned, bodies, strict=False):
         names = (each.family.name, *each.plan.other_families)
-        rehearsals = {name: Rehearsal(by_name[name], each.plan, largest, skips_others=True) for name in names}
+        rehearsals = {name: Rehearsal(by_name[name], each.plan, largest, skips_other_families=True) for name in names}
         for name in names:
             others = [rehearsals[other] for other in names if other != name]
             done[name].append(RehearsedRequest(each.request, rehearsals[name], fraction, body, others))
@@ -147,7 +147,7 @@ def _with_vae(family: Family, requests: Sequence[RehearsedRequest], gpus: Sequen
             steps = (
                 replace(step, call=DecodeVideo(**vars(step.call))) if isinstance(step.call, DecodeTiny) else step for step in plan.steps
             )
-            exact = Rehearsal(family, replace(plan, steps=tuple(steps)), largest, skips_others=True)
+            exact = Rehearsal(family, replace(plan, steps=tuple(steps)), largest, skips_other_families=True)
             yield RehearsedRequest(each.request, exact, traffic_fraction=0.0)
 
 
@@ -179,7 +179,7 @@ def _way_in(family: Family, budget: MemoryBudget, stage: str, requests: Sequence
     needs = [(each.rehearsal.needs_in(budget, stage), each.traffic_fraction) for each in requests if each.rehearsal.calls(stage)]
 
     def seconds_on(gpu: GPUKind) -> float:
-        return sum(fraction * queued_seconds(family, stage, each, gpu) for each, fraction in needs)
+        return sum(fraction * seconds_at_full_load(family, stage, each, gpu) for each, fraction in needs)
 
     seconds = {gpu.timing_key: seconds_on(gpu) for gpu in _timed(gpus)}
     return RunMode(working=max((each.working_bytes for each, _ in needs), default=0), seconds=seconds)

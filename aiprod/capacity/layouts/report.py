@@ -62,7 +62,7 @@ def _describe(layout: Layout, *, is_timed: bool) -> dict[str, Any]:
         {
             "name": each.name,
             "serves": [str(stage_id) for stage_id in each.stage_ids],
-            "replicas": each.replicas_by_pool,
+            "replicas": each.replicas_by_node_pool,
             "ranks": each.ranks_per_replica,
             "busy": each.utilization if is_timed else None,
         }
@@ -99,7 +99,7 @@ def lines_of(choice: LayoutChoice) -> list[str]:
     """Return the layout, its deployments and its figures."""
     layout = choice.layout
     pools = ", ".join(map(_title_of, layout.pools))
-    placed = [_line_of(each, choice) for each in layout.deployments if each.replicas_by_pool]
+    placed = [_line_of(each, choice) for each in layout.deployments if each.replicas_by_node_pool]
     why = "would add little" if choice.goal is None else "would add little within the latency goal"
     unused = [f"  left out: {count} of {pool}, which {why}" for pool, count in layout.unused_gpus.items()]
     sized = [f"memory of {name}: sized for {video}" for name, video in layout.largest_videos.items()]
@@ -112,7 +112,7 @@ def _title_of(pool: Pool) -> str:
 
 
 def _line_of(deployment: Deployment, choice: LayoutChoice) -> str:
-    where = " and ".join(f"{count} on {pool}" for pool, count in deployment.replicas_by_pool.items() if count)
+    where = " and ".join(f"{count} on {pool}" for pool, count in deployment.replicas_by_node_pool.items() if count)
     line = f"  {deployment.name}: {where}"
     if deployment.ranks_per_replica > 1:
         line += f", {deployment.ranks_per_replica} ranks each"

@@ -22,8 +22,8 @@ from deployments.config.defaults import MAX_BATCH_SIZE
 
 RAY_UNITS_PER_GPU = 10_000  # Ray counts GPU requests in ten-thousandths of a GPU
 # Some deployments take turns on a GPU: the autoscaler stops a replica of one, and starts a replica of another.
-# This is their `num_gpus`. It is above half, so that Ray never puts two such replicas on one GPU.
-SWAPPING_FRACTION = 0.6
+# Their `num_gpus` is above half, so that Ray never puts two such replicas on one GPU.
+SWAPPING_NUM_GPUS = 0.6
 # Enough jobs in progress for a full batch in the denoiser, one job before it and one after it.
 MIN_JOB_SLOTS = MAX_BATCH_SIZE + 2
 # Texts for `Layout.idle_reason`, if a layout has multi-GPU replicas. The first says that such replicas cannot divide the GPUs finely.
@@ -82,7 +82,7 @@ def size_layout(
         unloaded = [StageId(model.name, stage) for model in models for stage in model.unloaded]
         deployments += [Deployment(str(stage_id), (stage_id,), {}, num_gpus=0, utilization=0) for stage_id in unloaded]
     gpus = sum(assignment.gpu_count for assignment in steady_state.assignments)
-    pools = sorted({assignment.planned_pool for assignment in steady_state.assignments})
+    pools = sorted({assignment.node_pool_name for assignment in steady_state.assignments})
     jobs_on_cpus = sum(each.replicas(period_seconds) for each in cpu_stages if each.cpu_seconds)
     return Layout(
         form="shared" if is_shared else "pools",
@@ -115,11 +115,11 @@ def _unused(steady_state: SteadyState, supplies: Sequence[GPUSupply]) -> dict[st
 
 def _given_cores(steady_state: SteadyState, cpu_stages: Sequence[CPUStage]) -> float:
     """Return the cores beside the GPUs that decode; infinity where the planner chooses them."""
-    pools = {each.planned_pool for each in cpu_stages if each.cpu_seconds}
+    pools = {each.node_pool_name for each in cpu_stages if each.cpu_seconds}
     assignments = [
         assignment
         for assignment in steady_state.assignments
-        if assignment.planned_pool in pools or any(each.host_seconds for each in assignment.processes)
+        if assignment.node_pool_name in pools or any(each.host_seconds for each in assignment.processes)
     ]
     return sum(assignment.gpu_count * (_cpus_per_gpu(assignment.supply.user_pool) or math.inf) for assignment in assignments) or math.inf
 
@@ -172,11 +172,11 @@ def _deployment(
 ) -> Deployment:
     own = [assignment for assignment in steady_state.assignments if process in assignment.processes]
     positions = tuple(sorted({each for assignment in own for each in assignment.node_gpu_indices}))
-    pools = {assignment.planned_pool for assignment in steady_state.assignments if not assignment.node_gpu_indices}
+    pools = {assignment.node_pool_name for assignment in steady_state.assignments if not assignment.node_gpu_indices}
     swapping = {pool for pool in pools if process in _members(pool, steady_state, untrimmed)[1]}
     on_gpus = Counter(dict.fromkeys(swapping, 0))
     for assignment in own:
-        on_gpus[assignment.planned_pool] += assignment.gpu_count
+        on_gpus[assignment.node_pool_name] += assignment.gpu_count
     replicas = {pool: count // process.ranks for pool, count in on_gpus.items()}
     gpu_indices = [
         gpu for assignment, numbers in _number_gpus(steady_state, supplies) if process in assignment.processes for gpu in numbers
@@ -186,7 +186,7 @@ def _deployment(
     return Deployment(
         name=process.name,
         stage_ids=tuple(process.stages),
-        replicas_by_pool=dict(sorted(replicas.items())),
+        replicas_by_node_pool=dict(sorted(replicas.items())),
         num_gpus=gpus,
         utilization=steady_state.replica_seconds[process] / period_seconds if process.work_seconds else 0.0,
         gpu_indices=tuple(sorted(gpu_indices)),
@@ -216,13 +216,13 @@ def _number_gpus(steady_state: SteadyState, supplies: Sequence[GPUSupply]) -> It
         if not assignment.node_gpu_indices:
             yield assignment, list(take(assignment, assignment.gpu_count))
             continue
-        if assignment.planned_pool not in gpus_by_pool:
-            gpus_by_pool[assignment.planned_pool] = take(
-                assignment, sum(each.gpu_count for each in steady_state.assignments if each.planned_pool == assignment.planned_pool)
+        if assignment.node_pool_name not in gpus_by_pool:
+            gpus_by_pool[assignment.node_pool_name] = take(
+                assignment, sum(each.gpu_count for each in steady_state.assignments if each.node_pool_name == assignment.node_pool_name)
             )
-        firsts = gpus_by_pool[assignment.planned_pool][:: _ranks_in(assignment)]
+        firsts = gpus_by_pool[assignment.node_pool_name][:: _ranks_in(assignment)]
         gpus = free.setdefault(
-            (assignment.planned_pool, assignment.node_gpu_indices),
+            (assignment.node_pool_name, assignment.node_gpu_indices),
             iter([first + each for each in assignment.node_gpu_indices for first in firsts]),
         )
         yield assignment, list(islice(gpus, assignment.gpu_count))
@@ -234,8 +234,8 @@ def _ranks_in(assignment: Assignment) -> int:
 
 def _members(pool: str, steady_state: SteadyState, untrimmed: SteadyState) -> tuple[set[Process], set[Process]]:
     """Return the processes that may be together on any GPU of a pool, and those that replace each other there."""
-    present = {each for assignment in steady_state.assignments if assignment.planned_pool == pool for each in assignment.processes}
-    possible = [set(assignment.processes) for assignment in untrimmed.assignments if assignment.planned_pool == pool]
+    present = {each for assignment in steady_state.assignments if assignment.node_pool_name == pool for each in assignment.processes}
+    possible = [set(assignment.processes) for assignment in untrimmed.assignments if assignment.node_pool_name == pool]
     everywhere = possible[0].intersection(*possible)
     return present & everywhere, present.union(*possible) - everywhere
 
@@ -244,8 +244,8 @@ def _fraction_of(process: Process, pool: str, steady_state: SteadyState, untrimm
     """Return a fraction of a GPU with which all replicas find a GPU, in whatever order they start."""
     together, swapping = _members(pool, steady_state, untrimmed)
     if process in swapping:
-        return SWAPPING_FRACTION if together else 1
-    return equal_fraction(len(together), of=1 - SWAPPING_FRACTION if swapping else 1)
+        return SWAPPING_NUM_GPUS if together else 1
+    return equal_fraction(len(together), of=1 - SWAPPING_NUM_GPUS if swapping else 1)
 
 
 def equal_fraction(count: int, *, of: float = 1) -> float:
@@ -267,7 +267,7 @@ def _largest_batch(process: Process, budget_bytes: float) -> int:
 
 def _pool(name: str, steady_state: SteadyState, untrimmed: SteadyState, cpu_stages: Sequence[CPUStage], *, period_seconds: float) -> Pool:
     """Return a pool of nodes with one GPU or one group of ranks, large enough for any replicas that Ray puts there."""
-    assignments = [assignment for assignment in steady_state.assignments if assignment.planned_pool == name]
+    assignments = [assignment for assignment in steady_state.assignments if assignment.node_pool_name == name]
     given = assignments[0].supply.user_pool
     gpus = _ranks_in(assignments[0])
     if gpus > 1:
@@ -284,7 +284,7 @@ def _pool(name: str, steady_state: SteadyState, untrimmed: SteadyState, cpu_stag
         nodes = [[*together, each] for each in swapping] or [list(together)]
     count = sum(assignment.gpu_count for assignment in assignments) // gpus
     # The replicas without a GPU on each node.
-    on_cpu = [each for each in cpu_stages if each.planned_pool == name for _ in range(math.ceil(each.replicas(period_seconds) / count))]
+    on_cpu = [each for each in cpu_stages if each.node_pool_name == name for _ in range(math.ceil(each.replicas(period_seconds) / count))]
     buffers = [each.cost.buffers for each in on_cpu]
     size = max(node_bytes([*(each.ram_bytes_on(given.gpu_kind) for each in node), *buffers]) for node in nodes)
     cores = 1 + max(sum(_cores(each, steady_state) for each in node) for node in nodes) + sum(each.cpu_seconds > 0 for each in on_cpu)

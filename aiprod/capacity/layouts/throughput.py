@@ -36,7 +36,7 @@ class Assignment:
     supply: GPUSupply
     gpu_count: int
     processes: tuple[Process, ...]
-    planned_pool: str = ""  # the name of these GPUs' pool in the layout; the planner may split one user's pool into several
+    node_pool_name: str = ""  # the name of these GPUs' pool in the layout; the planner may split one user's pool into several
     node_gpu_indices: tuple[int, ...] = ()  # which GPUs of their node these are; set only on nodes with a multi-GPU replica
 
 

@@ -73,7 +73,7 @@ def _plan(body: Mapping[str, Any], reader: RequestReader) -> PlannedRequest:
 
 def requests_of_traffic(traffic: Traffic) -> list[TypicalRequest]:
     """Return each distinct request with its number of arrivals. Raises InvalidRequestError if nothing arrives."""
-    arrivals = Counter[int](traffic.columns().class_index.tolist())
+    arrivals = Counter[int](traffic.arrival_table().class_index.tolist())
     if not arrivals:
         problem = f"traffic: no request arrives within its {traffic.seconds:g} seconds"
         raise InvalidRequestError(f"{problem}; make it longer", field="seconds")

@@ -49,7 +49,7 @@ class StageFit:
     offloaded_bytes: float  # the RAM that offloading takes
     fits: bool
     fitting_gpus: tuple[str, ...]  # names of the known GPUs that it fits on
-    ways_out: tuple[str, ...]  # if the stage does not fit, what the user can change to make it fit
+    remedies: tuple[str, ...]  # if the stage does not fit, what the user can change to make it fit
     gpu_lora_bytes: float  # LoRAs that are cached in addition to the peak, as far as there is memory left
     streamed_bytes: float = 0.0  # the weights that offloading copies to the GPU for one video
 
@@ -93,9 +93,9 @@ def fit(rehearsal: Rehearsal, family: Family, gpu: GPUKind) -> list[StageFit]:
         # On a smaller GPU a VAE takes smaller tiles.
         minimum = peak_bytes if GPUS[0].fits(peak_bytes) else memory_of(family, stage, rehearsal.needs_in(NO_BUDGET, stage))[0]
         gpus = tuple(each.name for each in GPUS if each.fits(minimum))
-        ways_out = () if gpu.fits(peak_bytes) else tuple(_ways_out(stage, needs, rehearsal, family, gpu))
+        remedies = () if gpu.fits(peak_bytes) else tuple(_remedies(stage, needs, rehearsal, family, gpu))
         streamed = streamed_bytes(family, stage, weights=needs.weight_bytes, passes=rehearsal.passes_of(stage))
-        return StageFit(stage, needs, peak_bytes, ram_bytes, gpu.fits(peak_bytes), gpus, ways_out, loras_on_gpu(family, stage), streamed)
+        return StageFit(stage, needs, peak_bytes, ram_bytes, gpu.fits(peak_bytes), gpus, remedies, loras_on_gpu(family, stage), streamed)
 
     return [fitted(stage, needs) for stage, needs in rehearsal.stages.items()]
 
@@ -161,7 +161,7 @@ def find_enough(savings: Sequence[MemorySaving], fits: Callable[[Sequence[Memory
                 yield chosen
 
 
-def _ways_out(stage: str, needs: StageNeeds, rehearsal: Rehearsal, family: Family, gpu: GPUKind) -> Iterator[str]:
+def _remedies(stage: str, needs: StageNeeds, rehearsal: Rehearsal, family: Family, gpu: GPUKind) -> Iterator[str]:
     """Name the options with which a stage fits; then ranks, and a larger GPU."""
 
     def memory_with(chosen: Sequence[MemorySaving]) -> tuple[float, float]:
@@ -233,7 +233,7 @@ def describe(fits: list[StageFit], gpu: GPUKind) -> list[dict[str, Any]]:
             "host_cpu_seconds": round(each.needs.host_cpu_seconds, 2),
             "fits": each.fits,
             "cards": list(each.fitting_gpus),
-            "ways_out": list(each.ways_out),
+            "ways_out": list(each.remedies),
         }
         for each in fits
     ]

@@ -1,6 +1,6 @@
 """Check, before the server starts, that each GPU has enough memory for the stages that share it.
 
-The stages on one GPU are a `Group`. There are two checks:
+A "group" is the stages that share one GPU. There are two checks:
 
 - If a family's smallest video cannot fit, the server refuses to start. A refusal must never be a false alarm, so this
   check uses a lower bound of the memory that is needed.
@@ -13,7 +13,7 @@ from dataclasses import replace
 from aiprod.capacity.gpus import GPUS, GPUKind, format_bytes
 from aiprod.capacity.layouts.processes import Process, fit_together
 from aiprod.capacity.memory.fit import OFFLOAD_BLOCKS, find_enough, with_saving
-from aiprod.capacity.memory.placed_stages import Group, PlacedStage, describe_group
+from aiprod.capacity.memory.placed_stages import PlacedStage, StagesOnOneGPU, describe_stages
 from aiprod.capacity.rehearsal.runner import Rehearsal, StageNeeds, cut_after
 from aiprod.capacity.sample_requests import default_request, smallest_request
 from aiprod_components.devices.vae_memory import MemoryBudget, budget_in_pool
@@ -26,7 +26,7 @@ from aiprod_components.pipelines.request.video_request import VideoRequest
 LOWER_BOUND_FRACTION = 0.9
 
 
-def find_refusals(family: Family, groups: Sequence[Group], gpu: GPUKind) -> Iterator[str]:
+def find_refusals(family: Family, groups: Sequence[StagesOnOneGPU], gpu: GPUKind) -> Iterator[str]:
     """Yield a message for each group whose GPU is too small for the smallest video. Raises AiprodError if the rehearsal fails."""
     request = smallest_request(family)
     rehearsal = _rehearse(family, request, groups, gpu)
@@ -35,34 +35,34 @@ def find_refusals(family: Family, groups: Sequence[Group], gpu: GPUKind) -> Iter
         # The lower bound counts the weights of all stages. It counts the working memory of only one replica, the largest,
         # as if no two replicas computed at once.
         weight_bytes = sum(each.weight_bytes for each in needs.values())
-        replicas = _processes(needs)
+        replicas = _replica_processes(needs)
         max_working_bytes = max(each.working_bytes for each in replicas)
         min_bytes = weight_bytes + LOWER_BOUND_FRACTION * max_working_bytes
         if min_bytes > gpu.memory_gb * 1e9:
-            problem = f"{describe_group(group)}: not even the smallest video ({request.video.describe()}) fits on {_title(gpu)}"
-            yield f"{problem}, it needs at least {format_bytes(min_bytes)}; {_way_out(group, family, rehearsal, gpu)}"
+            problem = f"{describe_stages(group)}: not even the smallest video ({request.video.describe()}) fits on {_describe_gpu(gpu)}"
+            yield f"{problem}, it needs at least {format_bytes(min_bytes)}; {_remedy(group, family, rehearsal, gpu)}"
 
 
-def find_warnings(family: Family, groups: Sequence[Group], gpu: GPUKind) -> Iterator[str]:
+def find_warnings(family: Family, groups: Sequence[StagesOnOneGPU], gpu: GPUKind) -> Iterator[str]:
     """Yield a message for each group whose GPU may be too small for the default video. Raises AiprodError if the rehearsal fails."""
     request = default_request(family)
     rehearsal = _rehearse(family, request, groups, gpu)
     for group in groups:
         needs = _needs_of(group, family, rehearsal, gpu)
         if not _fits(needs, gpu):
-            problem = f"the default video of {family.name} ({request.video.describe()}) may run out of memory on {_title(gpu)}"
-            taken = f"it needs {format_bytes(sum(each.min_bytes for each in _processes(needs)))} and a margin"
-            yield f"{describe_group(group)}: {problem}, {taken}; ask for smaller videos, or {_way_out(group, family, rehearsal, gpu)}"
+            problem = f"the default video of {family.name} ({request.video.describe()}) may run out of memory on {_describe_gpu(gpu)}"
+            taken = f"it needs {format_bytes(sum(each.min_bytes for each in _replica_processes(needs)))} and a margin"
+            yield f"{describe_stages(group)}: {problem}, {taken}; ask for smaller videos, or {_remedy(group, family, rehearsal, gpu)}"
 
 
-def _rehearse(family: Family, request: VideoRequest, groups: Sequence[Group], gpu: GPUKind) -> Rehearsal:
+def _rehearse(family: Family, request: VideoRequest, groups: Sequence[StagesOnOneGPU], gpu: GPUKind) -> Rehearsal:
     """Rehearse a request's plan. Stop after the last step whose stage is in one of the groups."""
     stages = {each.stage for group in groups for each in group if each.family == family.name}
     return Rehearsal(family, cut_after(request.plan(family), stages), gpu)
 
 
 def _needs_of(
-    group: Group, family: Family, rehearsal: Rehearsal, gpu: GPUKind, changed: Mapping[str, Family] | None = None
+    group: StagesOnOneGPU, family: Family, rehearsal: Rehearsal, gpu: GPUKind, changed: Mapping[str, Family] | None = None
 ) -> dict[PlacedStage, StageNeeds]:
     """Return the memory that each stage of a group needs. A stage that the request does not call needs only its weights.
 
@@ -80,7 +80,7 @@ def _needs_of(
     return needs
 
 
-def _processes(needs: Mapping[PlacedStage, StageNeeds]) -> list[Process]:
+def _replica_processes(needs: Mapping[PlacedStage, StageNeeds]) -> list[Process]:
     """Return all replicas: they compute at the same time, and PyTorch keeps what each has taken once."""
     return [
         placed.process(weights=each.weight_bytes, working=each.working_bytes)
@@ -91,10 +91,10 @@ def _processes(needs: Mapping[PlacedStage, StageNeeds]) -> list[Process]:
 
 def _fits(needs: Mapping[PlacedStage, StageNeeds], gpu: GPUKind) -> bool:
     buffers = sum(gpu.exchange_bytes(each.groups) for each in needs)
-    return fit_together(_processes(needs), replace(gpu, memory_gb=gpu.memory_gb - buffers / 1e9))
+    return fit_together(_replica_processes(needs), replace(gpu, memory_gb=gpu.memory_gb - buffers / 1e9))
 
 
-def _way_out(group: Group, family: Family, rehearsal: Rehearsal, gpu: GPUKind) -> str:
+def _remedy(group: StagesOnOneGPU, family: Family, rehearsal: Rehearsal, gpu: GPUKind) -> str:
     """Name the fewest options with which the rehearsed request fits, and the GPUs on which it does without them."""
     needs = _needs_of(group, family, rehearsal, gpu)
     options = _fitting_options(group, family, rehearsal, gpu)
@@ -106,7 +106,7 @@ def _way_out(group: Group, family: Family, rehearsal: Rehearsal, gpu: GPUKind) -
     return ", or ".join(ways)
 
 
-def _fitting_options(group: Group, family: Family, rehearsal: Rehearsal, gpu: GPUKind) -> str | None:
+def _fitting_options(group: StagesOnOneGPU, family: Family, rehearsal: Rehearsal, gpu: GPUKind) -> str | None:
     """Return the fewest of the family's options that make it fit, or None. Offloading is the slowest, and comes last."""
     stages = {each.stage for each in group if each.family == family.name}
     savings = [each for each in family.options.savings() if stages & set(each.stages)]
@@ -125,5 +125,5 @@ def _fitting_options(group: Group, family: Family, rehearsal: Rehearsal, gpu: GP
     return None
 
 
-def _title(gpu: GPUKind) -> str:
+def _describe_gpu(gpu: GPUKind) -> str:
     return f"{gpu.name} with {format_bytes(gpu.memory_gb * 1e9)}"

@@ -69,10 +69,10 @@ class WeightsInRAM(NamedTuple):
     loading_bytes: float  # in addition, while all stages load at once
 
 
-Group = Sequence[PlacedStage]  # the stages that share one GPU
+StagesOnOneGPU = Sequence[PlacedStage]
 
 
-def describe_group(group: Group) -> str:
+def describe_stages(group: StagesOnOneGPU) -> str:
     """Name the stages of a group for a message."""
     return ", ".join(each.name for each in group) + (" together" if len(group) > 1 else "")
 
@@ -131,13 +131,13 @@ def divides_tokens(family: Family, stage: str, *, ranks: int) -> bool:
     return family.parallelism.can_split_tokens(ranks) and not family.parallelism.divides_passes(ranks)
 
 
-def certain_groups(placed: Sequence[PlacedStage], *, gpu_count: int) -> list[list[PlacedStage]]:
+def certainly_colocated(placed: Sequence[PlacedStage], *, gpu_count: int) -> list[list[PlacedStage]]:
     """Return the stages that are on a GPU together wherever Ray puts them: all on a single GPU, and each by itself on several."""
     certain = [each for each in placed if each.is_certain]
     return _at_once(certain) if gpu_count == 1 else [[each] for each in certain]
 
 
-def rank_groups(placed: Sequence[PlacedStage]) -> list[list[PlacedStage]]:
+def colocated_on_ranks(placed: Sequence[PlacedStage]) -> list[list[PlacedStage]]:
     """Return for each shared process with ranks the stages that stay together on all ranks but the first. Equal networks count once."""
     groups = ([each for each in stages if each.is_in_group] for stages in _by_process(placed))
     return [
@@ -145,7 +145,7 @@ def rank_groups(placed: Sequence[PlacedStage]) -> list[list[PlacedStage]]:
     ]
 
 
-def likely_groups(placed: Sequence[PlacedStage]) -> list[list[PlacedStage]]:
+def likely_colocated(placed: Sequence[PlacedStage]) -> list[list[PlacedStage]]:
     """Return the stages that share a GPU: those that name it, and the others as Ray packs them."""
     on_gpu: dict[str, list[PlacedStage]] = {}
     for each in placed:

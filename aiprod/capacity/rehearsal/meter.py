@@ -23,7 +23,7 @@ from torch.utils._python_dispatch import TorchDispatchMode  # the only way to se
 from aiprod.capacity.rehearsal import onednn
 from aiprod.capacity.rehearsal.operations import (
     ATTENTION,
-    REPLAY,
+    CUDA_GRAPH_LAUNCH,
     Operation,
     backend_of,
     count_bytes,
@@ -152,7 +152,7 @@ class Meter(TorchDispatchMode):
         finally:
             self.operations = operations
         operations.update({each._replace(is_replayed=True): count for each, count in counted.operations.items()})
-        operations[REPLAY] += 1
+        operations[CUDA_GRAPH_LAUNCH] += 1
         self._bytes_in_use += max(counted.peak_increase_bytes - self._graph_pool_bytes, 0)
         self._graph_pool_bytes = max(counted.peak_increase_bytes, self._graph_pool_bytes)
         self.peak_bytes = max(self.peak_bytes, self._bytes_in_use)

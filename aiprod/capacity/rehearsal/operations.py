@@ -53,7 +53,7 @@ class Operation(NamedTuple):
 
 
 # The launch of one transformer block's CUDA graph. It takes as much CPU time as the launch of a fused kernel.
-REPLAY = Operation(0, 0, "replay", is_fused=True)
+CUDA_GRAPH_LAUNCH = Operation(0, 0, "replay", is_fused=True)
 
 
 def fuse_operations(plain: Mapping[Operation, int], name: str, *, moved_bytes: int) -> Operation:

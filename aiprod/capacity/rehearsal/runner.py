@@ -95,13 +95,13 @@ class Rehearsal:
     """Runs the steps of a plan without weights. Afterwards, `steps` has what each step needs, by its name.
 
     A VAE chooses its tiles as if it had `gpu` to itself, by default a GPU of 80 GB.
-    If several families run the plan's steps, each needs a rehearsal with `skips_others`, which leaves out the steps of the others.
+    If several families run the plan's steps, each needs a rehearsal with `skips_other_families`.
     Raises ConfigError if the family cannot be rehearsed, or for another family's step that is not to be skipped.
     """
 
-    def __init__(self, family: Family, plan: Plan, gpu: GPUKind | None = None, *, skips_others: bool = False) -> None:
+    def __init__(self, family: Family, plan: Plan, gpu: GPUKind | None = None, *, skips_other_families: bool = False) -> None:
         other = next((step.stage_id for step in plan.steps if step.other_family is not None), None)
-        if other and not skips_others:
+        if other and not skips_other_families:
             raise ConfigError(f"{other} is another model's stage, and only one model is rehearsed; leave first_frame_model out")
         self.family = family
         if gpu is not None:
@@ -189,7 +189,7 @@ class Rehearsal:
                 steps = (rehearse(outlined(family), self._calls[name], backend=self._backend)[0] for name in own)
                 needs = reduce(StageNeeds.followed_by, steps)
             else:  # the stage's inputs change too
-                needs = Rehearsal(family, cut_after(self._plan, {stage}), skips_others=True).needs_of(stage)
+                needs = Rehearsal(family, cut_after(self._plan, {stage}), skips_other_families=True).needs_of(stage)
             self._tried.append((stage, family, needs))
         return needs
 

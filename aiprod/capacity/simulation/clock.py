@@ -36,34 +36,34 @@ class Clock:
         """Return the clock's reading at the global time `now`."""
         return self._reading_at_change + (now - self._speed_changed_at) * self._speed
 
-    def due(self) -> float:
+    def next_event_time(self) -> float:
         """Return the global time of the next event, if the speed stays as it is."""
         return self._speed_changed_at + (self.events[0][0] - self._reading_at_change) / self._speed if self.events else inf
 
-    def at(self, reading: float, callback: Callback, subject: Any) -> None:
+    def schedule(self, reading: float, callback: Callback, subject: Any) -> None:
         """Schedule `callback(subject, now)` for when the clock shows `reading`."""
         heappush(self.events, (reading, next(self._sequence_numbers), callback, subject))
 
     def delay(self, seconds: float, now: float, callback: Callback, subject: Any) -> None:
         """Schedule an event after `seconds` of work that occupies one core."""
         if self._machine is None:
-            self.at(now + seconds, callback, subject)
+            self.schedule(now + seconds, callback, subject)
             return
 
         def end(subject: Any, now: float) -> None:
-            self.want(-1, now)  # release the core
+            self.add_demand(-1, now)  # release the core
             callback(subject, now)
 
-        self.want(1, now)  # occupy one core
-        self.at(self.read(now) + seconds, end, subject)
+        self.add_demand(1, now)  # occupy one core
+        self.schedule(self.read(now) + seconds, end, subject)
 
-    def want(self, threads: float, now: float) -> None:
+    def add_demand(self, threads: float, now: float) -> None:
         """Add `threads` to the cores in demand, or release cores with a negative number. This changes the clock's speed."""
         if self._machine is not None:
             self._reading_at_change = self.read(now)
             self._speed_changed_at = now
             self._cores_in_demand += threads
-            self._speed = self._machine.pace(self._cores_in_demand)
+            self._speed = self._machine.relative_speed(self._cores_in_demand)
 
 
 GPU = list["GPUClock"]  # a simulated GPU: the clocks of all work that runs on it now
@@ -89,12 +89,12 @@ class GPUClock:
     def read(self, now: float) -> float:
         return self._reading_at_change + (now - self._speed_changed_at) * self._speed
 
-    def at(self, reading: float, callback: Callback, subject: Any) -> None:
+    def schedule(self, reading: float, callback: Callback, subject: Any) -> None:
         self._event = reading, callback, subject
         self._version += 1
-        self._base.at(self._speed_changed_at + (reading - self._reading_at_change) / self._speed, self._happen, self._version)
+        self._base.schedule(self._speed_changed_at + (reading - self._reading_at_change) / self._speed, self._happen, self._version)
 
-    def want(self, threads: float, now: float) -> None:
+    def add_demand(self, threads: float, now: float) -> None:
         """Take a slice of each GPU, or with a negative number give it back."""
         for gpu in self._gpus:
             if threads > 0:
@@ -112,7 +112,7 @@ class GPUClock:
             self._speed_changed_at = now
             self._speed = pace
             if self._event is not None:
-                self.at(*self._event)
+                self.schedule(*self._event)
 
     def _happen(self, version: int, now: float) -> None:
         if version == self._version and self._event is not None:

@@ -11,7 +11,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from aiprod.capacity.timing.times import Overhead
-from aiprod.capacity.traffic import ArrivalColumns, Floats
+from aiprod.capacity.traffic import ArrivalTable, Floats
 
 UNLIMITED = 2**62  # stands for no limit on the number of replicas, or of jobs in progress
 NO_OVERHEAD = Overhead()
@@ -25,7 +25,7 @@ class Machine:
     # How sharply work slows down when it demands more cores than there are. At 1, twice the demand halves the speed.
     contention_exponent: float = 1.0
 
-    def pace(self, wanted_cores: float) -> float:
+    def relative_speed(self, wanted_cores: float) -> float:
         """Return the relative speed of all work on the machine while it demands `wanted_cores` cores."""
         return 1.0 if wanted_cores <= self.cores else float((self.cores / wanted_cores) ** self.contention_exponent)
 
@@ -44,7 +44,7 @@ class StageQueue:
 
     name: str
     replicas: int = UNLIMITED
-    machine_index: int | None = None  # index into `Model.machines`, if the stage shares that machine's cores
+    machine_index: int | None = None  # index into `QueueingModel.machines`, if the stage shares that machine's cores
     threads: float = 1.0  # the cores that each busy replica demands of that machine
     max_ongoing_calls: int = 1  # of one replica; further calls wait in the queue
     max_batch_size: int = 1
@@ -60,7 +60,7 @@ class StageQueue:
 class StageVisit:
     """Describes one call of a job to a stage."""
 
-    queue_index: int  # index into `Model.queues`
+    queue_index: int  # index into `QueueingModel.queues`
     mean_seconds: float  # on a device of its own
     spread: float = 0.0  # the standard deviation of the logarithm of that duration
     inputs: tuple[int, ...] = ()  # indices of the job's visits that it waits for
@@ -77,7 +77,7 @@ class StageVisit:
 
 
 @dataclass(frozen=True)
-class Model:
+class QueueingModel:
     """The whole queueing model."""
 
     queues: tuple[StageQueue, ...]
@@ -88,13 +88,13 @@ class Model:
     job_slots: int = UNLIMITED  # the most jobs of one family that may be in progress at a time
     seed: int = 0
 
-    def with_replicas(self, replicas: tuple[int, ...]) -> "Model":
+    def with_replicas(self, replicas: tuple[int, ...]) -> "QueueingModel":
         queues = tuple(replace(queue, replicas=count) for queue, count in zip(self.queues, replicas, strict=True))
         return replace(self, queues=queues)
 
-    def draw_durations(self, columns: ArrivalColumns) -> list[list[Floats]]:
+    def draw_durations(self, arrival_table: ArrivalTable) -> list[list[Floats]]:
         """Draw the duration of every job's visit, by class and visit. The seed is fixed, so all plans see the same draws."""
-        counts = np.bincount(columns.class_index, minlength=len(self.visits_by_class))
+        counts = np.bincount(arrival_table.class_index, minlength=len(self.visits_by_class))
         return [
             [_draw(visit, int(count), np.random.default_rng([self.seed, kind, index])) for index, visit in enumerate(visits)]
             for kind, (visits, count) in enumerate(zip(self.visits_by_class, counts, strict=True))
@@ -112,7 +112,7 @@ def _draw(visit: StageVisit, count: int, rng: np.random.Generator) -> Floats:
 class Outcome:
     """The result of a simulation."""
 
-    columns: ArrivalColumns
+    arrival_table: ArrivalTable
     done_at: Floats  # for each job; nan if it was cancelled
     queue_wait_seconds: NDArray[np.float64]  # queues x jobs
     slot_wait_seconds: Floats  # for each job
@@ -126,7 +126,7 @@ class Outcome:
     @property
     def latency(self) -> Floats:
         """Latencies of the completed jobs."""
-        return (self.done_at - self.columns.arrived_at)[self.completed]
+        return (self.done_at - self.arrival_table.arrived_at)[self.completed]
 
     def quantile(self, fraction: float) -> float:
         latency = self.latency
@@ -137,5 +137,5 @@ class Outcome:
 
     def late(self, limit_seconds: float) -> NDArray[np.bool_]:
         """Select the jobs that took longer than `limit_seconds`, or all completed ones if none did."""
-        late = self.completed & (self.done_at - self.columns.arrived_at > limit_seconds)
+        late = self.completed & (self.done_at - self.arrival_table.arrived_at > limit_seconds)
         return late if late.any() else self.completed

@@ -9,7 +9,7 @@ from collections.abc import Hashable
 from dataclasses import dataclass
 from functools import cached_property
 
-from aiprod.capacity.simulation.replicas import NO_HISTORY, ONE_TENANT, Call, Replica, Replicas, Task
+from aiprod.capacity.simulation.replicas import NO_HISTORY, ONE_TENANT, Replica, Replicas, SimulatedCall, Task
 from deployments.scheduling.job_priority import JobPriority
 from deployments.scheduling.ranks import assign_ranks, divide_ranks
 
@@ -20,7 +20,7 @@ TOLERANCE_SECONDS = 1e-6  # two calls' sampler steps count as ending together if
 class SimulatedMultiGpuCall:
     """Wraps a simulated call as the `MultiGpuCall` that `scheduling/ranks.py` expects."""
 
-    call: Call
+    call: SimulatedCall
     job: Hashable
     stage_id: str  # FAMILY.STAGE
     since: float  # when the replica accepted the call
@@ -40,34 +40,34 @@ class RankGroups(Replicas):
     """Simulates a stage's multi-GPU replicas. Unlike in `Replicas`, several calls compute at once, each on its own ranks."""
 
     @cached_property
-    def _ranked(self) -> dict[Call, SimulatedMultiGpuCall]:
+    def _ranked_calls(self) -> dict[SimulatedCall, SimulatedMultiGpuCall]:
         """The wrapper of each call that still needs ranks."""
         return {}
 
-    def _accept(self, call: Call, replica: Replica, now: float) -> None:
+    def _accept(self, call: SimulatedCall, replica: Replica, now: float) -> None:
         super()._accept(call, replica, now)
         min_ranks = self._stage_queue.min_ranks or 1
-        self._ranked[call] = SimulatedMultiGpuCall(call, call.job, call.stage_id, now, min_ranks)
+        self._ranked_calls[call] = SimulatedMultiGpuCall(call, call.job, call.stage_id, now, min_ranks)
 
     def _wake(self, replica: Replica, now: float) -> None:
         """Divide a replica's ranks again, even while the replica computes: some ranks may be free for a new call."""
-        self._occupied[replica.number] = replica  # records that the replica has calls
-        self._go_on(replica, now)  # begins the next sampler steps
+        self._replicas_with_calls[replica.number] = replica
+        self._start_next_steps(replica, now)
 
-    def _interrupt(self, call: Call, replica: Replica, now: float) -> None:
+    def _interrupt(self, call: SimulatedCall, replica: Replica, now: float) -> None:
         """Stop a cancelled call, and give its ranks to the other calls."""
-        if (task := self._ranked[call].task) is not None:
+        if (task := self._ranked_calls[call].task) is not None:
             self._stop(task, task.steps_done(now), now)
-        self._ranked.pop(call, None)
-        self._go_on(replica, now)
+        self._ranked_calls.pop(call, None)
+        self._start_next_steps(replica, now)
 
-    def _go_on(self, replica: Replica, now: float) -> None:
+    def _start_next_steps(self, replica: Replica, now: float) -> None:
         """Begin the steps that the rule allows. Once every call has its ranks, they go on until a call arrives or ends."""
         if not replica.calls:
-            super()._go_on(replica, now)
+            super()._start_next_steps(replica, now)
             return
         count = len(self._stage_queue.replica_gpus[replica.number].gpu_indices)
-        calls = [self._ranked[call] for call in replica.calls]
+        calls = [self._ranked_calls[call] for call in replica.calls]
         for each in calls:
             left = each.call.steps_left - self._steps_done(each.call, now)
             each.expected_seconds = each.call.expected_seconds * left / each.call.steps_left * each.call.visit.time_fraction_by_ranks[count]
@@ -85,20 +85,20 @@ class RankGroups(Replicas):
             for task in tasks.values():
                 self._shorten(task, now - TOLERANCE_SECONDS)  # videos in step with each other end their steps together
 
-    def _steps_done(self, call: Call, now: float) -> int:
-        task = self._ranked[call].task
+    def _steps_done(self, call: SimulatedCall, now: float) -> int:
+        task = self._ranked_calls[call].task
         return task.steps_done(now) if task else 0
 
     def _is_under_way(self, task: Task) -> bool:
-        ranked = self._ranked.get(task.calls[0])
+        ranked = self._ranked_calls.get(task.calls[0])
         return ranked is not None and ranked.task is task
 
     def _stop(self, task: Task, steps: int, now: float) -> None:
         super()._stop(task, steps, now)
         (call,) = task.calls
-        self._ranked[call].task = None
+        self._ranked_calls[call].task = None
         if not call.steps_left:
-            del self._ranked[call]
+            del self._ranked_calls[call]
 
 
 def _may_overtake(calls: list[SimulatedMultiGpuCall]) -> bool:

@@ -25,7 +25,7 @@ NO_HISTORY = History()
 
 
 @dataclass(slots=True, eq=False)
-class Call:
+class SimulatedCall:
     """One call of a job to a stage, while it is simulated."""
 
     job: Any
@@ -57,7 +57,7 @@ class Replica:
     """Holds the state of one simulated replica."""
 
     number: int
-    calls: list[Call] = field(default_factory=list[Call])  # the accepted calls that still need the device
+    calls: list[SimulatedCall] = field(default_factory=list[SimulatedCall])  # the accepted calls that still need the device
     task: "Task | None" = None  # what the device computes now
     accepted_count: int = 0  # all accepted calls, including those that have only CPU work left
 
@@ -67,7 +67,7 @@ class Task:
     """Holds a run of sampler steps that a replica computes for one batch of calls."""
 
     replica: Replica
-    calls: list[Call]
+    calls: list[SimulatedCall]
     steps: int
     step_seconds: float
     began_at: float  # in global time
@@ -87,15 +87,15 @@ class Replicas:
         self.clock = clock
         self.busy_seconds = 0.0
         self._stage_queue = queue
-        self._answer = answer
+        self._on_call_ended = answer
         self._random = Random(seed).random
         self._batch_sizes = BatchSizes(queue.max_batch_size)
-        self._occupied: dict[int, Replica] = {}  # by number; a queue may have no limit
+        self._replicas_with_calls: dict[int, Replica] = {}  # by number; a queue may have no limit
         self._replica_count = queue.replicas
         self._full_replicas = 0
-        self._unaccepted = deque[Call]()
+        self._unaccepted = deque[SimulatedCall]()
 
-    def send(self, call: Call, now: float) -> None:
+    def send(self, call: SimulatedCall, now: float) -> None:
         """Give a call to the replica that the router would choose. While all are full, calls wait in their order."""
         if self._full_replicas == self._replica_count:
             self._unaccepted.append(call)
@@ -107,8 +107,8 @@ class Replicas:
     def _wake(self, replica: Replica, now: float) -> None:
         """Let a replica choose among its calls as soon as it can."""
         if (task := replica.task) is None:
-            self._occupied[replica.number] = replica
-            self._go_on(replica, now)
+            self._replicas_with_calls[replica.number] = replica
+            self._start_next_steps(replica, now)
         else:
             self._shorten(task, now)
 
@@ -116,9 +116,9 @@ class Replicas:
         """End a task after its current step."""
         if (steps := task.steps_done(now) + 1) < task.steps:
             task.steps = steps
-            task.clock.at(task.start_reading + steps * task.step_seconds, self._end, task)
+            task.clock.schedule(task.start_reading + steps * task.step_seconds, self._end, task)
 
-    def cancel(self, call: Call, now: float) -> None:
+    def cancel(self, call: SimulatedCall, now: float) -> None:
         if (replica := call.replica) is None:
             self._unaccepted.remove(call)
             return
@@ -129,31 +129,31 @@ class Replicas:
         self._release(replica, now)
         self._interrupt(call, replica, now)
 
-    def _interrupt(self, call: Call, replica: Replica, now: float) -> None:
+    def _interrupt(self, call: SimulatedCall, replica: Replica, now: float) -> None:
         if (task := replica.task) is not None and call in task.calls:
             self._stop(task, task.steps_done(now), now)
-            self._go_on(replica, now)
+            self._start_next_steps(replica, now)
 
     def resize(self, count: int, now: float) -> None:
         """Send calls to this many replicas from now on. The others finish those that they have."""
         self._replica_count = count
         self._full_replicas = sum(
-            each.accepted_count == self._stage_queue.max_ongoing_calls for each in self._occupied.values() if each.number < count
+            each.accepted_count == self._stage_queue.max_ongoing_calls for each in self._replicas_with_calls.values() if each.number < count
         )
         while self._unaccepted and self._full_replicas < count:
             self.send(self._unaccepted.popleft(), now)
 
     @property
     def draining(self) -> int:
-        return sum(number >= self._replica_count for number in self._occupied)
+        return sum(number >= self._replica_count for number in self._replicas_with_calls)
 
-    def _choose(self, call: Call, now: float) -> Replica:
+    def _choose(self, call: SimulatedCall, now: float) -> Replica:
         """Return the best replica that is not full. The router's order of equal ones is arbitrary, so here it is random."""
         demand = Demand(call.stage_id)
         first = int(self._random() * self._replica_count)
         replicas = list[Replica]()
         for number in chain(range(first, self._replica_count), range(first)):
-            replica = self._occupied.get(number) or Replica(number)
+            replica = self._replicas_with_calls.get(number) or Replica(number)
             if not replica.accepted_count and not self._unloaded(replica, call):
                 return replica  # none can be better
             if replica.accepted_count < self._stage_queue.max_ongoing_calls:
@@ -165,16 +165,16 @@ class Replicas:
 
         return min(replicas, key=key)
 
-    def _unloaded(self, replica: Replica, call: Call) -> frozenset[str]:
+    def _unloaded(self, replica: Replica, call: SimulatedCall) -> frozenset[str]:
         """Return the call's stage if its weights are not on the replica's GPU."""
         return frozenset()
 
-    def _steps_done(self, call: Call, now: float) -> int:
+    def _steps_done(self, call: SimulatedCall, now: float) -> int:
         """Return the steps that a call has taken in the running task."""
         task = call.replica and call.replica.task
         return task.steps_done(now) if task and call in task.calls else 0
 
-    def _accept(self, call: Call, replica: Replica, now: float) -> None:
+    def _accept(self, call: SimulatedCall, replica: Replica, now: float) -> None:
         call.replica = replica
         call.since = now
         replica.calls.append(call)
@@ -188,18 +188,18 @@ class Replicas:
             if self._unaccepted:
                 self._accept(self._unaccepted.popleft(), replica, now)
 
-    def _go_on(self, replica: Replica, now: float) -> None:
+    def _start_next_steps(self, replica: Replica, now: float) -> None:
         """Begin the next task. It has as many steps as would be chosen one by one, until another call comes."""
         if not (calls := replica.calls):
             if not replica.accepted_count:
-                del self._occupied[replica.number]
+                del self._replicas_with_calls[replica.number]
             return
         first = calls[0]
         together = [first]
         steps = first.steps_left
         seconds = first.step_seconds
         if len(calls) > 1:
-            ranked = self._rank(replica, now)
+            ranked = self._calls_by_priority(replica, now)
             first = ranked[0]
             alike = (
                 [call for call in ranked if call.visit.batch_key == first.visit.batch_key] if first.visit.per_batch_fraction else [first]
@@ -216,24 +216,24 @@ class Replicas:
             self._batch_sizes.note(first.visit.batch_key, len(together), seconds)
         replica.task = self._begin(replica, together, steps, seconds, now)
 
-    def _rank(self, replica: Replica, now: float) -> list[Call]:
+    def _calls_by_priority(self, replica: Replica, now: float) -> list[SimulatedCall]:
         return rank(replica.calls, NO_HISTORY, now=now)
 
-    def _stays_first(self, first: Call, calls: Sequence[Call]) -> bool:
+    def _stays_first(self, first: SimulatedCall, calls: Sequence[SimulatedCall]) -> bool:
         return all(call.expected_seconds >= first.expected_seconds for call in calls)
 
-    def _prepare(self, replica: Replica, calls: Sequence[Call], now: float) -> float:
+    def _prepare(self, replica: Replica, calls: Sequence[SimulatedCall], now: float) -> float:
         """Return the seconds before the first step of a task."""
         return 0.0
 
-    def _begin(self, replica: Replica, calls: list[Call], steps: int, seconds: float, now: float, ranks: range = range(1)) -> Task:
+    def _begin(self, replica: Replica, calls: list[SimulatedCall], steps: int, seconds: float, now: float, ranks: range = range(1)) -> Task:
         clock = self.clock
         if self._stage_queue.replica_gpus:
             seat = self._stage_queue.replica_gpus[replica.number]
             clock = GPUClock(self.clock, [self._gpus[seat.gpu_indices[each]] for each in ranks], speed=seat.speed)
-        clock.want(self._stage_queue.threads, now)
+        clock.add_demand(self._stage_queue.threads, now)
         task = Task(replica, calls, steps, seconds, now, clock.read(now) + self._prepare(replica, calls, now), clock)
-        clock.at(task.start_reading + steps * seconds, self._end, task)
+        clock.schedule(task.start_reading + steps * seconds, self._end, task)
         return task
 
     def _is_under_way(self, task: Task) -> bool:
@@ -241,7 +241,7 @@ class Replicas:
 
     def _stop(self, task: Task, steps: int, now: float) -> None:
         task.replica.task = None
-        task.clock.want(-self._stage_queue.threads, now)
+        task.clock.add_demand(-self._stage_queue.threads, now)
         self.busy_seconds += now - task.began_at
         for call in task.calls:
             call.steps_left -= steps
@@ -260,15 +260,15 @@ class Replicas:
                 self.clock.delay(call.visit.host_seconds, now, self._finish, call)
             else:
                 self._release(task.replica, now)
-                self._answer(call, now)
-        self._go_on(task.replica, now)
+                self._on_call_ended(call, now)
+        self._start_next_steps(task.replica, now)
 
-    def _finish(self, call: Call, now: float) -> None:
+    def _finish(self, call: SimulatedCall, now: float) -> None:
         if call.replica is not None:  # else it was cancelled
             self._leave_host(call, call.replica, now)
-            self._answer(call, now)
+            self._on_call_ended(call, now)
 
-    def _leave_host(self, call: Call, replica: Replica, now: float) -> None:
+    def _leave_host(self, call: SimulatedCall, replica: Replica, now: float) -> None:
         call.replica = None
         self._release(replica, now)
         self._wake(replica, now)

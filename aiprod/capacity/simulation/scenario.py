@@ -10,9 +10,9 @@ import numpy as np
 
 from aiprod.capacity.pools import Monolith, Pools
 from aiprod.capacity.simulation.graph import plans_of, sampling_of
-from aiprod.capacity.simulation.model import UNLIMITED, Machine, Model, StageQueue, StageVisit
+from aiprod.capacity.simulation.model import UNLIMITED, Machine, QueueingModel, StageQueue, StageVisit
 from aiprod.capacity.timing.times import Times
-from aiprod.capacity.traffic import ArrivalColumns, Traffic
+from aiprod.capacity.traffic import ArrivalTable, Traffic
 from aiprod_components.families.base import Family
 from aiprod_components.plan import Call, Plan
 from aiprod_components.stage_table import pool_of
@@ -20,7 +20,7 @@ from aiprod_components.stages import stages_of
 from deployments.config.defaults import MAX_BATCH_SIZE
 from deployments.jobs.work import Task, TaskGraph, task_graph_of
 
-Deployment = tuple[str, str]  # the names of a family and of one of its stages
+FamilyAndStage = tuple[str, str]  # the names of a family and of one of its stages
 
 
 @dataclass(frozen=True)
@@ -44,7 +44,7 @@ class Scenario:
     times: Times  # how long each stage takes for a call
     pools: Pools  # the hardware that each stage runs on
     job_slots: int  # the config's limit on a family's jobs in progress
-    limits: Mapping[Deployment, ReplicaLimits] = field(default_factory=dict[Deployment, ReplicaLimits])
+    limits: Mapping[FamilyAndStage, ReplicaLimits] = field(default_factory=dict[FamilyAndStage, ReplicaLimits])
 
     @cached_property
     def graphs(self) -> tuple[TaskGraph, ...]:
@@ -69,7 +69,7 @@ class Scenario:
         return plans_of(self.traffic, families)
 
     @cached_property
-    def deployments(self) -> tuple[Deployment, ...]:
+    def deployments(self) -> tuple[FamilyAndStage, ...]:
         """The deployments that the traffic needs, in the order of a video's steps."""
         needed = {(task.family, task.stage) for graph in self.graphs for task in graph.tasks}
         return tuple(sorted(needed, key=lambda each: (each[0], stages_of(self.families[each[0]]).index(each[1]))))
@@ -79,13 +79,13 @@ class Scenario:
         """Whether stages share a machine's cores."""
         return any(self.pools.of(stage).cores for _, stage in self.deployments)
 
-    def model(self, replicas: Sequence[int] | None = None) -> Model:
+    def model(self, replicas: Sequence[int] | None = None) -> QueueingModel:
         """Return the model for these replicas of each deployment, or without limits."""
         shared = [pool for pool in self.pools.pools if pool.cores]
         machines = tuple(Machine(float(pool.cores or 0), self.times.contention.exponent) for pool in shared)
         counts = [UNLIMITED] * len(self.deployments) if replicas is None else replicas
 
-        def make_queue(deployment: Deployment, count: int) -> StageQueue:
+        def make_queue(deployment: FamilyAndStage, count: int) -> StageQueue:
             pool = self.pools.of(deployment[1])
             resources = self.pools.resources_of(deployment[1])
             machine = shared.index(pool) if pool in shared else None
@@ -100,7 +100,7 @@ class Scenario:
             for graph, plan in zip(self.graphs, self._plans, strict=True)
         )
         slots = self.job_slots if machines else UNLIMITED
-        return Model(queues, jobs, self._family_numbers, self.times.overhead, machines, slots, self.traffic.seed)
+        return QueueingModel(queues, jobs, self._family_numbers, self.times.overhead, machines, slots, self.traffic.seed)
 
     def _visit(self, task: Task, call: Call[Any]) -> StageVisit:
         time = self.times.of(task.family, task.stage)
@@ -117,7 +117,7 @@ class Scenario:
         names = sorted({graph.family for graph in self.graphs})
         return tuple(names.index(graph.family) for graph in self.graphs)
 
-    def monolith(self, kind: Monolith) -> Model:
+    def monolith(self, kind: Monolith) -> QueueingModel:
         """Return the model of monoliths on the same traffic: each replica makes whole videos of all families."""
 
         def visit(graph: TaskGraph) -> StageVisit:
@@ -128,7 +128,7 @@ class Scenario:
             return StageVisit(0, sum(takes), deviation / sum(takes), hop_seconds=host)  # like a hop, it delays this video and no other
 
         jobs = tuple((visit(graph),) for graph in self.graphs)
-        return Model((StageQueue("monolith"),), jobs, (0,) * len(jobs), self.times.overhead, seed=self.traffic.seed)
+        return QueueingModel((StageQueue("monolith"),), jobs, (0,) * len(jobs), self.times.overhead, seed=self.traffic.seed)
 
     @property
     def memory_gb(self) -> float:
@@ -136,7 +136,7 @@ class Scenario:
         return sum(self.pools.resources_of(stage).memory_gb for _, stage in self.deployments)
 
 
-def work_of(model: Model, columns: ArrivalColumns) -> list[float]:
+def work_of(model: QueueingModel, arrival_table: ArrivalTable) -> list[float]:
     """Return the seconds of work for each queue. Cancelled jobs count up to their cancellation, as if they never waited.
 
     Steps count as in the largest batch, so no fewer replicas can do this work.
@@ -145,8 +145,8 @@ def work_of(model: Model, columns: ArrivalColumns) -> list[float]:
     work = [0.0] * len(model.queues)
     occupancy = [0.0] * len(model.queues)
     for kind, visits in enumerate(model.visits_by_class):
-        here = columns.class_index == kind
-        left = (columns.cancelled_at - columns.arrived_at)[here] - model.overhead.before - model.overhead.held
+        here = arrival_table.class_index == kind
+        left = (arrival_table.cancelled_at - arrival_table.arrived_at)[here] - model.overhead.before - model.overhead.held
         cancelled = left[np.isfinite(left)]
         whole = len(left) - len(cancelled)
         ends: list[float] = []

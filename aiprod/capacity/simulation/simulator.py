@@ -15,11 +15,11 @@ from math import inf
 import numpy as np
 
 from aiprod.capacity.simulation.clock import GPU, Clock
-from aiprod.capacity.simulation.model import Model, Outcome, StageQueue, StageVisit
+from aiprod.capacity.simulation.model import Outcome, QueueingModel, StageQueue, StageVisit
 from aiprod.capacity.simulation.rank_groups import RankGroups
-from aiprod.capacity.simulation.replicas import Call, Replicas
+from aiprod.capacity.simulation.replicas import Replicas, SimulatedCall
 from aiprod.capacity.simulation.shared_replicas import SharedReplicas
-from aiprod.capacity.traffic import ArrivalColumns
+from aiprod.capacity.traffic import ArrivalTable
 
 TOLERANCE_SECONDS = 1e-9  # a wait of fewer seconds than this is a rounding error
 
@@ -35,17 +35,17 @@ class Job:
     began_at: float = 0.0  # when the job got a slot
     seconds_left: float = 0.0  # of all unfinished visits
     missing_inputs: list[int] | None = None  # for each visit, how many inputs it still waits for; set once the job has a slot
-    calls: list[Call] = field(default_factory=list[Call])  # the calls that are waiting or running at a stage now
+    calls: list[SimulatedCall] = field(default_factory=list[SimulatedCall])  # the calls that are waiting or running at a stage now
     finished_visits: int = 0
     is_over: bool = False  # whether the job has completed or was cancelled
 
 
 class Simulation:
-    """Runs a queueing model once. `columns` describes the arriving jobs, with arrays of arrival times and traffic classes."""
+    """Runs a queueing model once. `arrival_table` describes the arriving jobs, with arrays of arrival times and traffic classes."""
 
-    def __init__(self, model: Model, columns: ArrivalColumns) -> None:
+    def __init__(self, model: QueueingModel, arrival_table: ArrivalTable) -> None:
         self._model = model
-        self._columns = columns
+        self._arrival_table = arrival_table
         # Work is timed by virtual clocks. Clock 0 runs at constant speed. Clock i + 1 belongs to `model.machines[i]`, whose
         # cores several stages share. That clock slows down while the stages want more cores than the machine has.
         self._clocks = [Clock(None), *map(Clock, model.machines)]
@@ -54,9 +54,9 @@ class Simulation:
             self._clocks[0 if queue.machine_index is None else queue.machine_index + 1] for queue in model.queues
         ]  # each queue's clock
         gpus = defaultdict[int, GPU](list)  # by GPU index, the work that is running on that GPU; all stages share this dict
-        # One object for each queue simulates that queue's replicas. Each gets its own seed, and calls `_answer` when a call ends.
+        # One object for each queue simulates that queue's replicas. Each gets its own seed, and calls `_on_call_ended` when a call ends.
         self._stage_replicas = [
-            _replicas_class_of(queue)(queue, clock, self._answer, seed=model.seed * len(clocks) + number, gpus=gpus)
+            _replicas_class_of(queue)(queue, clock, self._on_call_ended, seed=model.seed * len(clocks) + number, gpus=gpus)
             for number, (queue, clock) in enumerate(zip(model.queues, clocks, strict=True))
         ]
         # `_dependants[class_index][visit]` lists the visits that need this visit's result.
@@ -65,24 +65,26 @@ class Simulation:
         self._unclaimed = {family: deque[Job]() for family in model.family_by_class}  # the jobs that wait for a slot
         self._jobs_in_progress = self._max_jobs_at_once = 0
         # The results for each job: when it was done, how long it waited for a slot, and how long at each queue.
-        self._done_at = [float("nan")] * len(columns)
-        self._slot_waits = [0.0] * len(columns)
-        self._queue_waits = [[0.0] * len(columns) for _ in model.queues]
+        self._done_at = [float("nan")] * len(arrival_table)
+        self._slot_waits = [0.0] * len(arrival_table)
+        self._queue_waits = [[0.0] * len(arrival_table) for _ in model.queues]
 
     def run(self) -> Outcome:
-        columns = self._columns
-        drawn = [iter(np.column_stack(visits)) for visits in self._model.draw_durations(columns)]
-        arrivals = zip(columns.arrived_at.tolist(), columns.class_index.tolist(), columns.cancelled_at.tolist(), strict=True)
+        arrival_table = self._arrival_table
+        drawn = [iter(np.column_stack(visits)) for visits in self._model.draw_durations(arrival_table)]
+        arrivals = zip(
+            arrival_table.arrived_at.tolist(), arrival_table.class_index.tolist(), arrival_table.cancelled_at.tolist(), strict=True
+        )
         for number, (at, class_index, cancelled_at) in enumerate(arrivals):
             self._run_until(at)
             job = Job(number, class_index, next(drawn[class_index]).tolist())
             self._api_clock.delay(self._model.overhead.before, at, self._wait_for_slot, job)
             if cancelled_at < inf:
-                self._clocks[0].at(cancelled_at, self._cancel, job)
+                self._clocks[0].schedule(cancelled_at, self._cancel, job)
         self._run_until(inf)
         busy = np.array([replicas.busy_seconds for replicas in self._stage_replicas])
         return Outcome(
-            columns, np.array(self._done_at), np.array(self._queue_waits), np.array(self._slot_waits), busy, self._max_jobs_at_once
+            arrival_table, np.array(self._done_at), np.array(self._queue_waits), np.array(self._slot_waits), busy, self._max_jobs_at_once
         )
 
     def _run_until(self, until: float) -> None:
@@ -92,7 +94,7 @@ class Simulation:
                 now, _, happen, subject = heappop(events)
                 happen(subject, now)
             return
-        while (clock := min(self._clocks, key=Clock.due)).events and (now := clock.due()) <= until:
+        while (clock := min(self._clocks, key=Clock.next_event_time)).events and (now := clock.next_event_time()) <= until:
             _, _, happen, subject = heappop(clock.events)
             happen(subject, now)
 
@@ -124,7 +126,7 @@ class Simulation:
 
     def _send(self, job: Job, number: int, now: float) -> None:
         visit = self._model.visits_by_class[job.class_index][number]
-        call = Call(
+        call = SimulatedCall(
             job,
             number,
             visit,
@@ -135,13 +137,13 @@ class Simulation:
         )
         self._stage_replicas[visit.queue_index].clock.delay(visit.hop_seconds, now, self._reach, call)
 
-    def _reach(self, call: Call, now: float) -> None:
+    def _reach(self, call: SimulatedCall, now: float) -> None:
         if not call.job.is_over:
             call.sent_at = now
             call.job.calls.append(call)
             self._stage_replicas[call.visit.queue_index].send(call, now)
 
-    def _answer(self, call: Call, now: float) -> None:
+    def _on_call_ended(self, call: SimulatedCall, now: float) -> None:
         job: Job = call.job
         assert job.missing_inputs is not None
         self._leave(call, now)
@@ -162,7 +164,7 @@ class Simulation:
                 self._leave(call, now)
             self._finish(job, now)
 
-    def _leave(self, call: Call, now: float) -> None:
+    def _leave(self, call: SimulatedCall, now: float) -> None:
         call.job.calls.remove(call)
         if (waited := now - call.sent_at - call.worked_seconds) > TOLERANCE_SECONDS:
             self._queue_waits[call.visit.queue_index][call.job.number] += waited
@@ -188,5 +190,5 @@ def _replicas_class_of(queue: StageQueue) -> type[Replicas]:
     return SharedReplicas if queue.is_shared else Replicas
 
 
-def simulate(model: Model, columns: ArrivalColumns) -> Outcome:
-    return Simulation(model, columns).run()
+def simulate(model: QueueingModel, arrival_table: ArrivalTable) -> Outcome:
+    return Simulation(model, arrival_table).run()

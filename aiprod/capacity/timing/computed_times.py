@@ -15,7 +15,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.stage_table import MAX_HOST_CALLS
 from deployments.jobs.work import task_graph_of
 
-Key = tuple[str, str]  # family and stage
+FamilyAndStage = tuple[str, str]
 HOST_CORES = 8  # CPU cores assumed per GPU, on which calls encode their frames into video files
 
 
@@ -27,8 +27,8 @@ def with_estimated_times(times: Times, traffic: Traffic, families: Mapping[str, 
     """
     # For each stage, a table from the size of a call to its seconds: one for the GPU, and one for the CPU.
     # A call's size is its estimated cost, in "units" of work (see `times.py`).
-    gpu_times = defaultdict[Key, dict[float, float]](dict)
-    host_times = defaultdict[Key, dict[float, float]](dict)
+    gpu_times = defaultdict[FamilyAndStage, dict[float, float]](dict)
+    host_times = defaultdict[FamilyAndStage, dict[float, float]](dict)
     for plan in plans_of(traffic, families):
         # Skip steps without work. In a model with two transformers, one of them may get no sampler step.
         tasks = {task.step: task for task in task_graph_of(plan).tasks if task.units}
@@ -41,7 +41,7 @@ def with_estimated_times(times: Times, traffic: Traffic, families: Mapping[str, 
 
         forward_passes = {step.name: plan.work_of(step).network_calls for step in plan.steps}
         try:
-            rehearsals = [Rehearsal(families[name], plan, skips_others=True) for name in (plan.family, *plan.other_families)]
+            rehearsals = [Rehearsal(families[name], plan, skips_other_families=True) for name in (plan.family, *plan.other_families)]
         except AiprodError:
             continue  # this family cannot be rehearsed
         steps = {name: needs for each in rehearsals for name, needs in each.steps.items()}

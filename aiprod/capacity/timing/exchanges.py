@@ -40,27 +40,27 @@ TILED_DECODE_FACTOR = 1.5
 
 
 @dataclass(frozen=True)
-class Transformer:
+class TransformerSizes:
     """Holds the sizes that decide a transformer's sequence-parallel traffic.
 
     `token_bytes` is the size of one token's query in self-attention. Its key and its value have the same size.
-    If audio attends to video, the ranks also exchange one more key and value for every video token. `audio_bytes` is the
+    If audio attends to video, the ranks also exchange one more key and value for every video token. `audio_attention_bytes` is the
     size of each of those two, and 0 for a model without such attention.
     """
 
     blocks: int
     token_bytes: int
-    audio_bytes: int = 0
+    audio_attention_bytes: int = 0
 
     @property
     def collectives_per_pass(self) -> int:
         """The number of collectives in one pass, including a last one that gathers the result."""
-        return self.blocks * COLLECTIVES_PER_ATTENTION * (2 if self.audio_bytes else 1) + 1
+        return self.blocks * COLLECTIVES_PER_ATTENTION * (2 if self.audio_attention_bytes else 1) + 1
 
     @property
     def exchanged_bytes(self) -> int:
         """The bytes that one pass exchanges for each token."""
-        return self.blocks * (TENSORS_PER_ATTENTION * self.token_bytes + 2 * self.audio_bytes)
+        return self.blocks * (TENSORS_PER_ATTENTION * self.token_bytes + 2 * self.audio_attention_bytes)
 
 
 @dataclass(frozen=True)
@@ -68,7 +68,7 @@ class Parallelism:
     """Describes how a family's samplers divide a step among ranks."""
 
     division: ParallelConfig | None = None  # by tokens, by guidance passes, or both; None: the family cannot use several ranks
-    transformer: Transformer | None = None  # set only if the ranks can divide tokens
+    transformer: TransformerSizes | None = None  # set only if the ranks can divide tokens
     uses_cuda_graphs: bool = False  # whether the family uses CUDA graphs
 
     @property
@@ -131,8 +131,8 @@ def parallelism_of(family: Family) -> Parallelism:
     heads = math.gcd(config.num_attention_heads, config.get("audio_num_attention_heads", 0))
     number_bytes = 4 if family.options.dtype_name == "float32" else 2
     token_bytes = config.num_attention_heads * config.attention_head_dim * number_bytes
-    audio_bytes = config.get("audio_num_attention_heads", 0) * config.get("audio_attention_head_dim", 0) * number_bytes
-    transformer = Transformer(config.num_layers, token_bytes, audio_bytes)
+    audio_attention_bytes = config.get("audio_num_attention_heads", 0) * config.get("audio_attention_head_dim", 0) * number_bytes
+    transformer = TransformerSizes(config.num_layers, token_bytes, audio_attention_bytes)
     return Parallelism(
         replace(family.parallelism, heads=heads), transformer, uses_cuda_graphs=getattr(family.options, "cuda_graphs", False)
     )

@@ -28,7 +28,7 @@ from aiprod.cli.gpu_check.context import CannotRunError, CheckContext
 from aiprod.cli.gpu_check.full_gpu import FULL_GPU_CHECKS
 from aiprod.cli.gpu_check.gpu_speeds import check_speeds
 from aiprod.cli.gpu_check.large_kernels import NO_FLOAT8_REASON, large_kernel_checks, require_triton
-from aiprod.cli.gpu_check.measurements import Measured, Measurement
+from aiprod.cli.gpu_check.measurements import Findings, MeasuringCheck
 from aiprod.cli.gpu_check.model_checks import ModelChecks
 from aiprod.cli.gpu_check.named_model import NamedModel
 from aiprod.cli.gpu_check.processes import Child
@@ -126,7 +126,7 @@ def _product(context: CheckContext) -> tuple[Callable[[], Tensor], Callable[[], 
 
 
 def _lora(context: CheckContext, *, is_merged: bool) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:
-    width = 4096 if context.is_large else 64
+    width = 4096 if context.at_full_size else 64
     tokens = context.random(4 * width if is_merged else width // 2, width)
     change = LowRank(context.random(64, width) / math.sqrt(width), context.random(width, 64) / 8, 1.0)
 
@@ -141,7 +141,7 @@ def _lora(context: CheckContext, *, is_merged: bool) -> tuple[Callable[[], Tenso
 
 def _vae(optimization: VAEOptimization, context: CheckContext) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:
     _need_diffusers()
-    return optimization.forms(context.device, context.folder, is_large=context.is_large)
+    return optimization.forms(context.device, context.folder, at_full_size=context.at_full_size)
 
 
 def _need_diffusers() -> None:
@@ -150,7 +150,7 @@ def _need_diffusers() -> None:
 
 
 def _attention(context: CheckContext, *, is_masked: bool) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:
-    tokens = 4096 if context.is_large else 64
+    tokens = 4096 if context.at_full_size else 64
     q, k, v = context.random(3, 1, tokens, 8, 128)
     visible = tokens - tokens // 3 * is_masked
     mask = (torch.arange(tokens) < visible)[None].to(context.device) if is_masked else None
@@ -211,7 +211,7 @@ class RequestCheck:
 
     def prepare(self, context: CheckContext) -> tuple[Computation, Computation]:
         model = MODELS[self.model]
-        heads = 8 if context.is_large else 2
+        heads = 8 if context.at_full_size else 2
         if self.sharded_stage and context.num_gpus < 2:
             raise CannotRunError("this needs two GPUs")
         if self.tested_options.get("compile") and context.device.type not in COMPILABLE_DEVICES:
@@ -227,7 +227,7 @@ class RequestCheck:
         )
         if "tiling" in self.common_options:
             video = model.tiled_video
-        elif context.is_large and not self.reference_on_cpu:
+        elif context.at_full_size and not self.reference_on_cpu:
             video = model.large_video
         else:
             video = model.small_video
@@ -367,8 +367,8 @@ def _checks_of(name: str) -> Iterator[tuple[str, Check]]:
         yield "parallel tiles", served(FLOAT32_TOLERANCE, common_options={"tiling": "always"}, sharded_stage="vae_decoder", max_ranks=2)
 
 
-CHECKS: Mapping[str, Check | Measurement] = {
-    SPEEDS_CHECK: Measurement(check_speeds),
+CHECKS: Mapping[str, Check | MeasuringCheck] = {
+    SPEEDS_CHECK: MeasuringCheck(check_speeds),
     **{f"kernel {name}": Kernel(partial(_fused, each)) for name, each in fused.all_kernels().items()},
     **dict(large_kernel_checks()),
     **FULL_GPU_CHECKS,
@@ -417,7 +417,7 @@ class Checker:
                 # Ranks take the GPUs in order, so only the first can lead them.
                 context = CheckContext(device, 1 if self._gpu else _count(device), self._folder, cleanup)
                 check = self.checks[name]
-                return _judge(name, check.measure(context)) if isinstance(check, Measurement) else _compare(name, check, context)
+                return _judge(name, check.measure(context)) if isinstance(check, MeasuringCheck) else _compare(name, check, context)
         except CannotRunError as error:
             return Result(name, SKIPPED, reason=str(error))
         except Exception as error:  # noqa: BLE001 - the other checks go on
@@ -440,7 +440,7 @@ def _describe(device: torch.device, gpu: int) -> GPU:
     return GPU(device.type)
 
 
-def _judge(name: str, measured: Measured) -> Result:
+def _judge(name: str, measured: Findings) -> Result:
     verdict = PASSED if measured.error is None else FAILED
     return Result(name, verdict, reason=measured.error, summary=measured.summary, figures=measured.figures)
 
@@ -450,7 +450,7 @@ def _compare(name: str, check: Check, context: CheckContext) -> Result:
     (made, first), (expected, plain_first) = (_time(work, context) for work in works)
     errors = {step: _distance(made[step], expected[step]) for step in expected}
     best, plain_best = (
-        min((_time(work, context)[1] for _ in range(3 * context.is_large)), key=lambda seconds: sum(seconds.values()), default=only)
+        min((_time(work, context)[1] for _ in range(3 * context.at_full_size)), key=lambda seconds: sum(seconds.values()), default=only)
         for work, only in zip(works, (first, plain_first), strict=True)
     )
     failures = [

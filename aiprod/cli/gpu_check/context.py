@@ -22,7 +22,7 @@ class CheckContext:
     cleanup: ExitStack  # callbacks that run when the check ends
 
     @property
-    def is_large(self) -> bool:
+    def at_full_size(self) -> bool:
         """Whether checks should use large tensors. Without CUDA they use small tensors, and time only a single run."""
         return self.device.type == "cuda"
 

@@ -18,8 +18,8 @@ from torch import Tensor
 
 from aiprod.cli.gpu_check.context import CannotRunError, CheckContext
 from aiprod.cli.gpu_check.measurements import (
-    Measured,
-    Measurement,
+    Findings,
+    MeasuringCheck,
     free_bytes,
     half_precision_dtype,
     require_cuda,
@@ -66,18 +66,18 @@ class ConvolutionCost:
     workspace_gb: float
 
 
-def _check_allocation(context: CheckContext) -> Measured:
+def _check_allocation(context: CheckContext) -> Findings:
     """Request more memory than is free, and report how that fails."""
     _require_dedicated_memory(context)
     with _filled_gpu(leaving_bytes=FREE_BYTES):
         failure = _catch_allocation_failure(partial(torch.empty, int(2 * FREE_BYTES), dtype=torch.uint8, device="cuda"))
     if failure is None:
         # A summary is printed after the check's name, so it begins with a verb.
-        return Measured("succeeds, so the driver moves tensors to RAM, where they are slow", {"refusal": None})
-    return Measured(str(failure), {"refusal": asdict(failure)}, error=failure.error)
+        return Findings("succeeds, so the driver moves tensors to RAM, where they are slow", {"refusal": None})
+    return Findings(str(failure), {"refusal": asdict(failure)}, error=failure.error)
 
 
-def _check_convolution(layout: torch.memory_format, context: CheckContext) -> Measured:
+def _check_convolution(layout: torch.memory_format, context: CheckContext) -> Findings:
     """Run a convolution without memory for its workspace, and measure whether that shape stays slow afterwards."""
     _require_dedicated_memory(context)
     require_free_memory(NEEDED_BYTES)
@@ -98,7 +98,7 @@ def _check_convolution(layout: torch.memory_format, context: CheckContext) -> Me
     workspaces = f"a workspace of {afterwards.workspace_gb:.1f} GB (before: {before.workspace_gb:.1f})"
     verdict = "torch keeps a slow engine" if keeps_slow_engine else "it is not slowed"
     summary = f"{failure or 'succeeds'}; afterwards {verdict}: {slowdown:.1f} times the seconds, with {workspaces}"
-    return Measured(summary, figures, error=None if failure is None else failure.error)
+    return Findings(summary, figures, error=None if failure is None else failure.error)
 
 
 def _require_dedicated_memory(context: CheckContext) -> None:
@@ -145,8 +145,8 @@ def _time_convolution(x: Tensor, weight: Tensor) -> ConvolutionCost:
     return ConvolutionCost(rounded(seconds / frames), round(workspace / 1e9, 2))
 
 
-FULL_GPU_CHECKS: Mapping[str, Measurement] = {
-    "full card allocation": Measurement(_check_allocation),
-    "full card convolution with channels first": Measurement(partial(_check_convolution, torch.contiguous_format)),
-    "full card convolution with channels last": Measurement(partial(_check_convolution, torch.channels_last_3d)),
+FULL_GPU_CHECKS: Mapping[str, MeasuringCheck] = {
+    "full card allocation": MeasuringCheck(_check_allocation),
+    "full card convolution with channels first": MeasuringCheck(partial(_check_convolution, torch.contiguous_format)),
+    "full card convolution with channels last": MeasuringCheck(partial(_check_convolution, torch.channels_last_3d)),
 }

@@ -17,7 +17,7 @@ from torch.nn.attention import SDPBackend, sdpa_kernel
 
 from aiprod.capacity.timing.measured_gpu import MeasuredGPU, Precision
 from aiprod.cli.gpu_check.context import CheckContext
-from aiprod.cli.gpu_check.measurements import Measured, half_precision_dtype, require_cuda, require_free_memory, rounded, time_call
+from aiprod.cli.gpu_check.measurements import Findings, half_precision_dtype, require_cuda, require_free_memory, rounded, time_call
 from aiprod_components.devices.matmul_precision import FULL, TF32, matmul_precision
 from aiprod_components.devices.out_of_memory import is_out_of_memory
 from aiprod_components.kernels.float8 import narrow, scaled_product, supports_fp8_matmul
@@ -49,7 +49,7 @@ FUSED_BACKENDS: Mapping[str, SDPBackend] = {
 }
 
 
-def check_speeds(context: CheckContext) -> Measured:
+def check_speeds(context: CheckContext) -> Findings:
     """Measure the GPU, and write the speeds to a file, from which `load_measured_speeds` reads them."""
     require_cuda(context)
     require_free_memory(NEEDED_BYTES)
@@ -67,7 +67,7 @@ def check_speeds(context: CheckContext) -> Measured:
         launch_seconds=_time_launch(),
     )
     _speeds_file(context).write_text(gpu.model_dump_json(), encoding="utf-8")
-    return Measured(_describe(gpu), gpu.model_dump())
+    return Findings(_describe(gpu), gpu.model_dump())
 
 
 def load_measured_speeds(context: CheckContext) -> MeasuredGPU | None:

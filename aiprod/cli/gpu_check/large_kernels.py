@@ -14,7 +14,7 @@ import torch
 from torch import Tensor
 
 from aiprod.cli.gpu_check.context import CannotRunError, CheckContext
-from aiprod.cli.gpu_check.measurements import Measured, Measurement, half_precision_dtype, require_free_memory, rounded, time_call
+from aiprod.cli.gpu_check.measurements import Findings, MeasuringCheck, half_precision_dtype, require_free_memory, rounded, time_call
 from aiprod_components.extras import install_command
 from aiprod_components.kernels import float8, fused, tokens, vae
 from aiprod_components.kernels.fused import DrawRandom, Trial
@@ -142,11 +142,11 @@ TRUE_WIDTHS: Mapping[AnyKernel, Mapping[str, Case]] = {
 }
 
 
-def large_kernel_checks() -> Iterator[tuple[str, Measurement]]:
+def large_kernel_checks() -> Iterator[tuple[str, MeasuringCheck]]:
     for kernel, cases in TRUE_WIDTHS.items():
-        yield f"kernel {kernel.name} at true widths", Measurement(partial(check_cases, kernel, cases))
+        yield f"kernel {kernel.name} at true widths", MeasuringCheck(partial(check_cases, kernel, cases))
     for name, kernel in fused.all_kernels().items():
-        yield f"kernel {name} beyond 2**31 numbers", Measurement(partial(_check_offsets, kernel))
+        yield f"kernel {name} beyond 2**31 numbers", MeasuringCheck(partial(_check_offsets, kernel))
 
 
 def require_triton(kernel: AnyKernel, context: CheckContext) -> None:
@@ -161,14 +161,14 @@ def require_triton(kernel: AnyKernel, context: CheckContext) -> None:
         raise CannotRunError(NO_FLOAT8_REASON)
 
 
-def _check_offsets(kernel: AnyKernel, context: CheckContext) -> Measured:
+def _check_offsets(kernel: AnyKernel, context: CheckContext) -> Findings:
     trial = kernel.variants[0]
     first, *_ = trial(_outline, COMPARED_TOKENS)
     token_count = COMPARED_TOKENS * math.ceil(OVERFLOW_ELEMENTS / first.numel())
     return check_cases(kernel, {f"{token_count:,} tokens": (trial, token_count)}, context)
 
 
-def check_cases(kernel: AnyKernel, cases: Mapping[str, Case], context: CheckContext) -> Measured:
+def check_cases(kernel: AnyKernel, cases: Mapping[str, Case], context: CheckContext) -> Findings:
     """Compare and time a kernel in each case."""
     require_triton(kernel, context)
     figures: dict[str, dict[str, float | None]] = {}
@@ -181,7 +181,7 @@ def check_cases(kernel: AnyKernel, cases: Mapping[str, Case], context: CheckCont
         said.append(f"{name}: error {error:.1e}, {speed:.0f} GB/s")
         if not error <= tolerance:
             errors.append(f"compared with plain PyTorch, the result for {name} is off by {error:.2g}; {tolerance:g} is allowed")
-    return Measured("; ".join(said), figures, error=errors[0] if errors else None)
+    return Findings("; ".join(said), figures, error=errors[0] if errors else None)
 
 
 def _run(kernel: AnyKernel, trial: Trial, token_count: int) -> tuple[float, float]:

@@ -18,7 +18,7 @@ MAX_REPEATS = 1000  # a timing averages over at most this many calls
 
 
 @dataclass(frozen=True)
-class Measured:
+class Findings:
     """Holds the findings of a check."""
 
     summary: str  # the text that is printed
@@ -27,10 +27,10 @@ class Measured:
 
 
 @dataclass(frozen=True)
-class Measurement:
+class MeasuringCheck:
     """Describes a check that measures something. `measure` raises CannotRunError if this machine cannot run the check."""
 
-    measure: Callable[[CheckContext], Measured]
+    measure: Callable[[CheckContext], Findings]
 
 
 def require_cuda(context: CheckContext) -> None:

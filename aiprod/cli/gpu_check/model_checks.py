@@ -19,7 +19,7 @@ from aiprod.capacity.rehearsal.runner import Rehearsal, StageNeeds, cut_after
 from aiprod.cli.gpu_check.context import CannotRunError, CheckContext
 from aiprod.cli.gpu_check.gpu_speeds import load_measured_speeds
 from aiprod.cli.gpu_check.kernel_times import KernelTime, timing_kernels
-from aiprod.cli.gpu_check.measurements import Measured, Measurement, rounded
+from aiprod.cli.gpu_check.measurements import Findings, MeasuringCheck, rounded
 from aiprod.cli.gpu_check.named_model import NamedModel
 from aiprod.cli.gpu_check.results import MODEL_PREFIX
 from aiprod.cli.gpu_check.step_costs import StepCost, compute_costs, describe_cost, measuring_step
@@ -56,36 +56,36 @@ class ModelChecks:
     def _family(self) -> Family:
         return self._model.family()
 
-    def table(self) -> dict[str, Measurement]:
+    def table(self) -> dict[str, MeasuringCheck]:
         return {
-            f"{MODEL_PREFIX}cold video": Measurement(self._check_cold),
-            f"{MODEL_PREFIX}warm video": Measurement(self._check_warm),
-            f"{MODEL_PREFIX}new prompt length": Measurement(self._check_new_length),
-            f"{MODEL_PREFIX}kernel times": Measurement(self._check_kernel_times),
-            f"{MODEL_PREFIX}frames": Measurement(self._check_frames),
+            f"{MODEL_PREFIX}cold video": MeasuringCheck(self._check_cold),
+            f"{MODEL_PREFIX}warm video": MeasuringCheck(self._check_warm),
+            f"{MODEL_PREFIX}new prompt length": MeasuringCheck(self._check_new_length),
+            f"{MODEL_PREFIX}kernel times": MeasuringCheck(self._check_kernel_times),
+            f"{MODEL_PREFIX}frames": MeasuringCheck(self._check_frames),
         }
 
-    def _check_cold(self, context: CheckContext) -> Measured:
+    def _check_cold(self, context: CheckContext) -> Findings:
         plan = self._model.plan(self._family)
         began = perf_counter()
         stages = self._load(plan, context)
         loading = round(perf_counter() - began, 1)
         video = self._measure_video(plan, stages, context)
-        return Measured(f"loaded in {loading:.0f} s, then {video.summary}", {"load_seconds": loading, **video.figures})
+        return Findings(f"loaded in {loading:.0f} s, then {video.summary}", {"load_seconds": loading, **video.figures})
 
-    def _check_warm(self, context: CheckContext) -> Measured:
+    def _check_warm(self, context: CheckContext) -> Findings:
         plan = self._model.plan(self._family, prompt=OTHER_PROMPT)
         return self._measure_video(plan, self._warm(context), context)
 
-    def _check_new_length(self, context: CheckContext) -> Measured:
+    def _check_new_length(self, context: CheckContext) -> Findings:
         """Measure the one-time cost of a new prompt length, such as cuDNN building an attention plan."""
         stages = self._warm(context)
         plan = self._model.short_plan(self._family, prompt=LONGER_PROMPT)
         runs = [_watch_steps(plan, stages, partial(measuring_step, context.device)) for _ in range(2)]
         first, second = (round(sum(cost.seconds for cost in costs.values()), 3) for costs in runs)
-        return Measured(f"{first:.2f} s the first time, {second:.2f} s the second", {"first_seconds": first, "second_seconds": second})
+        return Findings(f"{first:.2f} s the first time, {second:.2f} s the second", {"first_seconds": first, "second_seconds": second})
 
-    def _check_kernel_times(self, context: CheckContext) -> Measured:
+    def _check_kernel_times(self, context: CheckContext) -> Findings:
         if context.device.type not in ("cuda", "cpu"):
             raise CannotRunError(f"torch's profiler does not time kernels on {context.device.type}")
         stages = self._warm(context)
@@ -103,9 +103,9 @@ class ModelChecks:
             for name, times in kernels.items()
         }
         lines = [line for name, times in kernels.items() for line in _describe_kernels(name, costs[name], times)]
-        return Measured("\n".join(["the longest kernels of each step", *lines]), {"steps": figures})
+        return Findings("\n".join(["the longest kernels of each step", *lines]), {"steps": figures})
 
-    def _check_frames(self, context: CheckContext) -> Measured:
+    def _check_frames(self, context: CheckContext) -> Findings:
         if getattr(self._family.options, "reference", True):
             raise CannotRunError("the model computes as with reference: true already; leave that arg out")
         plan = self._decoding_plan(self._family)
@@ -142,7 +142,7 @@ class ModelChecks:
             _watch_steps(plan, stages, nullcontext)
         return stages
 
-    def _measure_video(self, plan: Plan, stages: DeviceStages, context: CheckContext) -> Measured:
+    def _measure_video(self, plan: Plan, stages: DeviceStages, context: CheckContext) -> Findings:
         costs = _watch_steps(plan, stages, partial(measuring_step, context.device))
         if self._needs is None:
             self._needs = _rehearse(self._family, plan, context.device)
@@ -152,7 +152,7 @@ class ModelChecks:
         steps = {name: asdict(cost) | {"computed": asdict(computed[name]) if computed else None} for name, cost in costs.items()}
         lines = [f"{name}: {describe_cost(cost, computed.get(name))}" for name, cost in costs.items()]
         figures = {"model": self._family.title, "pipeline": plan.pipeline, "seconds": seconds, "out_of_memory": refusals, "steps": steps}
-        return Measured("\n".join([f"{seconds:.1f} s; the allocator ran out of memory {refusals} times", *lines]), figures)
+        return Findings("\n".join([f"{seconds:.1f} s; the allocator ran out of memory {refusals} times", *lines]), figures)
 
 
 def _watch_steps[T](plan: Plan, stages: DeviceStages, watch: Callable[[], AbstractContextManager[T]]) -> dict[str, T]:
@@ -201,7 +201,7 @@ def _make_frames(family: Family, plan: Plan, stages: DeviceStages) -> Tensor:
         return torch.cat(list(decoder.frames(fill(last.call, results), NoProgress())), dim=1)[0]
 
 
-def compare_frames(own: Tensor, plain: Tensor) -> Measured:
+def compare_frames(own: Tensor, plain: Tensor) -> Findings:
     """Judge frames of bytes by their PSNR. Raises CannotRunError where that says nothing."""
     squared = sum(float((a.float() - b).square().mean()) for a, b in zip(own, plain, strict=True)) / len(plain)
     deviation = sum(float(frame.float().std()) for frame in plain) / len(plain)
@@ -209,7 +209,7 @@ def compare_frames(own: Tensor, plain: Tensor) -> Measured:
     figures = {"psnr": round(psnr, 1) if squared else None, "deviation": round(deviation, 1)}
     summary = f"PSNR {psnr:.1f} dB against reference: true" if squared else "equal to those of reference: true"
     if psnr < MIN_PSNR_DB:
-        return Measured(summary, figures, error=f"{summary}, less than {MIN_PSNR_DB:g}; serve the model with that arg")
+        return Findings(summary, figures, error=f"{summary}, less than {MIN_PSNR_DB:g}; serve the model with that arg")
     if deviation < MIN_PIXEL_DEVIATION:
         raise CannotRunError(f"{summary}, but the frames are too flat to tell: they vary by {deviation:.0f} of 255")
-    return Measured(summary, figures)
+    return Findings(summary, figures)

@@ -24,13 +24,13 @@ class NamedModel:
     args: Mapping[str, Any]
     request: Mapping[str, Any] = field(default_factory=dict[str, Any])
 
-    def family(self, **more: Any) -> Family:
+    def family(self, **overrides: Any) -> Family:
         """Build the family, with additional args. Raises AiprodError."""
-        return build_family({**self.args, **more})
+        return build_family({**self.args, **overrides})
 
-    def plan(self, family: Family, **more: Any) -> Plan:
+    def plan(self, family: Family, **overrides: Any) -> Plan:
         """Plan the request, with additional fields. Raises InvalidRequestError."""
-        body = {"seed": 0, **self.request, **more}
+        body = {"seed": 0, **self.request, **overrides}
         # `plan_requests` plans a mix of requests, each with a weight for how often it occurs. Here the mix has one request.
         traffic_weight = 1.0
         ((planned, _),) = plan_requests([(body, traffic_weight)], [family])
@@ -39,12 +39,12 @@ class NamedModel:
             raise InvalidRequestError(f"{other} is another model's stage, and only one model is checked", field="request")
         return planned.plan
 
-    def short_plan(self, family: Family, **more: Any) -> Plan:
+    def short_plan(self, family: Family, **overrides: Any) -> Plan:
         """Plan the request with SHORT_PLAN_STEPS denoising steps, unless the request or the model fixes the number of steps."""
         if "num_inference_steps" not in self.request:
             with suppress(InvalidRequestError):
-                return self.plan(family, num_inference_steps=SHORT_PLAN_STEPS, **more)
-        return self.plan(family, **more)
+                return self.plan(family, num_inference_steps=SHORT_PLAN_STEPS, **overrides)
+        return self.plan(family, **overrides)
 
     def fetch(self) -> None:
         """Check the request, and then fetch the weights. Raises AiprodError."""

@@ -30,15 +30,15 @@ class ChildError(UnavailableError):
 
 
 class Child:
-    """Runs an object in a new process. The process builds the object by calling `maker(*arguments)`.
+    """Runs an object in a new process. The process builds the object by calling a factory with `arguments`.
 
-    `maker` is an import path, `package.module:name`. If `log` is given, the child's output goes to that file. The child
+    `factory_path` is its import path, `package.module:name`. If `log` is given, the child's output goes to that file. The child
     then also gets its own process group, so that `Child.end` kills the processes that the child has started too.
     """
 
-    def __init__(self, maker: str, *arguments: Any, log: Path | None = None) -> None:
+    def __init__(self, factory_path: str, *arguments: Any, log: Path | None = None) -> None:
         self._pipe, child_end = SPAWN_CONTEXT.Pipe()
-        self._process = SPAWN_CONTEXT.Process(target=_serve_calls, args=(child_end, log, maker, arguments))
+        self._process = SPAWN_CONTEXT.Process(target=_serve_calls, args=(child_end, log, factory_path, arguments))
         self._log = log
         # multiprocessing starts `python -c`. Without this variable, the child would import modules from the current folder.
         os.environ["PYTHONSAFEPATH"] = "1"
@@ -85,14 +85,14 @@ class Child:
         return "" if self._log is None or not self._log.exists() else self._log.read_text("utf-8", "replace")[-LOG_TAIL_CHARACTERS:]
 
 
-def _serve_calls(pipe: multiprocessing.connection.Connection, log: Path | None, maker: str, arguments: tuple[Any, ...]) -> None:
+def _serve_calls(pipe: multiprocessing.connection.Connection, log: Path | None, factory_path: str, arguments: tuple[Any, ...]) -> None:
     if log is not None:
         os.setpgid(0, 0)
         with log.open("wb") as file:
             for stream in (1, 2):
                 os.dup2(file.fileno(), stream)
     faulthandler.enable()
-    made = resolve_name(maker)(*arguments)
+    made = resolve_name(factory_path)(*arguments)
     pipe.send(None)
     while True:
         try:

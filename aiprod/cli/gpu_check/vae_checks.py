@@ -69,14 +69,14 @@ def _encode(family: Family, size: Size, device: torch.device) -> StageRun:
     return encode
 
 
-def _write_model(folder: Path, *, is_large: bool) -> Path:
-    """Write a small image-to-video Wan, unless it exists. With `is_large`, its VAE has the published size of Wan 2.1's."""
+def _write_model(folder: Path, *, at_full_size: bool) -> Path:
+    """Write a small image-to-video Wan, unless it exists. With `at_full_size`, its VAE has the published size of Wan 2.1's."""
     if not folder.exists():
         diffusers = import_module("diffusers")
         torch.manual_seed(0)
         parts = PIPELINES["wan"](1).components
         parts["transformer"] = diffusers.WanTransformer3DModel.from_config(parts["transformer"].config, in_channels=36)
-        if is_large:
+        if at_full_size:
             parts["vae"] = diffusers.AutoencoderKLWan()
         diffusers.WanImageToVideoPipeline(**parts).save_pretrained(part := folder.with_suffix(".part"))
         part.rename(folder)
@@ -98,11 +98,11 @@ class VAEOptimization:
         option, value = self.without
         return f"{option}: {value}".lower()
 
-    def forms(self, device: torch.device, parent: Path, *, is_large: bool) -> tuple[StageRun, StageRun]:
+    def forms(self, device: torch.device, parent: Path, *, at_full_size: bool) -> tuple[StageRun, StageRun]:
         """Return the work with the saving and without it. Raises ImportError without diffusers."""
-        weights = str(_write_model(parent / "wan-vae", is_large=is_large))
+        weights = str(_write_model(parent / "wan-vae", at_full_size=at_full_size))
         family = partial(make_family, "wan", weights=weights, precision=self.precision)
-        size = LARGE_SIZE if is_large else self.small
+        size = LARGE_SIZE if at_full_size else self.small
         return self.load(family(), size, device), self.load(family(**dict([self.without])), size, device)
 
 

@@ -53,7 +53,7 @@ def secret(
     from aiprod.kubernetes.cluster.api_server import ApiServer, KubernetesError
     from aiprod.kubernetes.cluster.manifests import read_manifests
     from aiprod.kubernetes.cluster.secrets import write_secret
-    from aiprod.kubernetes.cluster.variables import record_first_digests
+    from aiprod.kubernetes.cluster.variables import record_baseline_digests
 
     given = {name: os.environ.get(name, "") for name in variables or ()}
     # A user may have typed NAME=VALUE. The error shows only NAME, because the value may be a secret.
@@ -66,7 +66,7 @@ def secret(
     for service in (each for each in manifests if each.kind == "RayService"):
         # Ignore errors: the Secret can be written even without KubeRay, or without the right to access RayServices.
         with suppress(KubernetesError):
-            record_first_digests(server, namespace=service.namespace, name=service.name)
+            record_baseline_digests(server, namespace=service.namespace, name=service.name)
     outcomes = write_secret(server, manifests, given)
     if as_json:
         print_json({"keys": outcomes})
@@ -93,7 +93,7 @@ def apply(
     """Check the manifests, then create or update what they describe (server-side apply)."""
     from aiprod.cli.k8s.rollout import Rollout
     from aiprod.kubernetes.cluster.api_server import ApiServer
-    from aiprod.kubernetes.cluster.apply import Change
+    from aiprod.kubernetes.cluster.apply import CheckedManifests
     from aiprod.kubernetes.cluster.manifests import read_manifests
     from aiprod.kubernetes.cluster.pools import resize_pools
     from aiprod.kubernetes.cluster.preconditions import ownership_warnings, quota_warnings
@@ -110,7 +110,7 @@ def apply(
     if not unchecked:
         refuse_stale(Path(source))
     server = ApiServer(context, warn=exits.warn)
-    change = Change(server, manifests, force=force)
+    change = CheckedManifests(server, manifests, force=force)
     for manifest in rayservices:
         if not unchecked:
             check_service(manifest.body, warn=warn)

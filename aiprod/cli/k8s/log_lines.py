@@ -31,7 +31,7 @@ class Selection:
     """Names the pods to read, and a filter for their log records. Without a filter, all records are shown."""
 
     pods: Sequence[Pod]
-    wanted: RecordFilter | None = None
+    record_filter: RecordFilter | None = None
 
 
 @dataclass(frozen=True)
@@ -46,31 +46,31 @@ class Line:
         return f"[{self.source}] {self.text}"
 
 
-def select(server: ApiServer, who: str, *, namespace: str, name: str) -> Selection:
-    """Select the logs for `who`, which is a job's id, or the name of a deployment, a pool or a pod.
+def select(server: ApiServer, target: str, *, namespace: str, name: str) -> Selection:
+    """Select the logs for `target`, which is a job's id, or the name of a deployment, a pool or a pod.
 
     A pool is a group of Ray's pods. `name` is the name of the RayService, the Kubernetes resource that runs our server.
-    If `who` is a deployment or a pool of that service, only the service's own pods are selected. Otherwise all pods of
+    If `target` is a deployment or a pool of that service, only the service's own pods are selected. Otherwise all pods of
     the namespace are searched.
     """
     service = find_service(server, namespace=namespace, name=name)
     all_pods = read_pods(server, namespace=namespace)
-    if service and JOB_ID.fullmatch(who):
-        return Selection([pod for pod in service.pods if pod.has_started], lambda record: who in record)
-    # If `who` is a deployment, read the pools on which it runs. Otherwise `who` may itself be a pool.
-    deployment_pools = service.pools_of(who) if service else []
-    pools = deployment_pools or [who]
+    if service and JOB_ID.fullmatch(target):
+        return Selection([pod for pod in service.pods if pod.has_started], lambda record: target in record)
+    # If `target` is a deployment, read the pools on which it runs. Otherwise `target` may itself be a pool.
+    deployment_pools = service.pools_of(target) if service else []
+    pools = deployment_pools or [target]
     is_own_pool = service is not None and pools[0] in (HEAD, *(each.name for each in service.pools))
     pods = service.pods if service and is_own_pool else all_pods
     # A pod that a scheduling gate holds back has no node yet, and so no log.
-    matching = [pod for pod in pods if who == pod.name or pod.pool in pools]
+    matching = [pod for pod in pods if target == pod.name or pod.pool in pools]
     if chosen := [pod for pod in matching if not pod.is_gated]:
-        return Selection(chosen, _deployment_filter(service, who) if service and deployment_pools else None)
+        return Selection(chosen, _deployment_filter(service, target) if service and deployment_pools else None)
     if is_own_pool:
         problem = f"pool {' or '.join(pools)} of RayService {name} has no pod now"
         raise InvalidRequestError(f"{problem}; `aiprod k8s status` shows its pods", field="who")
     known = ", ".join(dict.fromkeys(pod.pool for pod in all_pods)) or "none"
-    raise InvalidRequestError(f"namespace {namespace} has no deployment, pool or pod {who}; its pools are {known}", field="who")
+    raise InvalidRequestError(f"namespace {namespace} has no deployment, pool or pod {target}; its pools are {known}", field="who")
 
 
 def _deployment_filter(service: Service, name: str) -> RecordFilter:
@@ -105,7 +105,7 @@ class Logs:
         """Yield the last lines of each pod in the order of time, and then new ones. Raises KubernetesError if a log could not be read."""
         pods = self._selection.pods
         # Which lines are the last of a selection shows only in the whole log.
-        query = {} if self._selection.wanted else {"tailLines": str(max(tail, 1))}
+        query = {} if self._selection.record_filter else {"tailLines": str(max(tail, 1))}
         last = [line for pod in pods for line in deque(self._read(pod, follow=False, **query), maxlen=tail)]
         yield from sorted(last, key=lambda line: line.time)
         if follow:
@@ -145,13 +145,13 @@ class Logs:
             self._failures[pod.name] = f"the log of pod {pod.name} could not be read: {error}"
 
     def _wanted(self, pod: Pod, container: str, stamped: Iterable[str]) -> Iterator[Line]:
-        wanted = self._selection.wanted
-        is_wanted = wanted is None
+        record_filter = self._selection.record_filter
+        is_wanted = record_filter is None
         for each in stamped:
             time, _, coloured = each.partition(" ")
             text = COLOUR.sub("", coloured)
             self._read_until[pod.name] = time
-            if wanted and RECORD_START.match(text):
-                is_wanted = wanted(text)
+            if record_filter and RECORD_START.match(text):
+                is_wanted = record_filter(text)
             if is_wanted:
                 yield Line(time, f"pod/{pod.name}/{container}", text)

@@ -72,7 +72,7 @@ def calibrate(
         return build_family({name: value for name, value in args.items() if name not in IGNORED_ARGS})
 
     seeded_settings = [replace(exact_settings, seed=(settings.seed or 0) + number) for number in range(len(prompts))]
-    plan = partial(plan_for_model, make=make, weights=weights, plugins=plugin_names(arg or (), plugin or ()))
+    plan = partial(plan_for_model, family_factory=make, weights=weights, plugins=plugin_names(arg or (), plugin or ()))
     planned = [plan(prompt, each) for prompt, each in zip(prompts, seeded_settings, strict=True)]
     family = planned[0].family
     make_warning_printer()([warning for each in planned for warning in each.warnings])

@@ -19,7 +19,7 @@ from aiprod.cli.exits import AsJson, err, print_json
 from aiprod.cli.videos.options import dict_without_repeats
 from aiprod.local.model_names import (
     DENOISER_CONFIG,
-    INDEX,
+    DIFFUSERS_INDEX,
     MODEL_FILE,
     MODULAR_INDEX,
     check_args,
@@ -94,7 +94,7 @@ def _pull_part(model: str, pulled: Pull) -> Path | None:
         return None
     cached_files = name.files_here()
     former_files = pulled.former[name].files_here() if name in pulled.former else []  # cached at the previous commit
-    is_model = not {INDEX, MODULAR_INDEX, MODEL_FILE, DENOISER_CONFIG}.isdisjoint(name.sizes)
+    is_model = not {DIFFUSERS_INDEX, MODULAR_INDEX, MODEL_FILE, DENOISER_CONFIG}.isdisjoint(name.sizes)
     files = [file for file in dict.fromkeys(cached_files if is_model else cached_files + former_files) if file in name.sizes]
     folder = name.fetch(files)
     return None if is_model or not files else folder

@@ -13,13 +13,13 @@ from typing import Any
 from aiprod.capacity.gpus import GPUKind, format_bytes
 from aiprod.capacity.memory import host_memory
 from aiprod.capacity.memory.placed_stages import (
-    Group,
-    certain_groups,
-    describe_group,
+    StagesOnOneGPU,
+    certainly_colocated,
+    colocated_on_ranks,
+    describe_stages,
     find_placed_stages,
-    likely_groups,
+    likely_colocated,
     ram_of,
-    rank_groups,
 )
 from aiprod.cli.serving import generated_config
 from aiprod.cli.serving.rehearsal_process import REFUSALS, WARNINGS, start_rehearsal
@@ -49,13 +49,13 @@ def check_memory(config: ServeConfig, families: Sequence[Family]) -> GPUKind | N
     gpu = max(gpus, key=lambda gpu: gpu.memory_gb)
     # These groups share a GPU wherever Ray places the replicas. Only stages with `is_certain` are counted: those that
     # are not autoscaled and offload no weights.
-    groups = certain_groups(placed, gpu_count=len(gpus))
+    groups = certainly_colocated(placed, gpu_count=len(gpus))
     # Stages that share a multi-GPU process form a group too, because a rank's GPU holds their weights at once.
-    multi_gpu_groups = [group for group in rank_groups(placed) if all(each.is_certain for each in group)]
+    multi_gpu_groups = [group for group in colocated_on_ranks(placed) if all(each.is_certain for each in group)]
     fullest = max([*groups, *multi_gpu_groups], key=lambda group: sum(each.weights for each in group), default=())
     if (size := sum(each.weights for each in fullest)) > gpu.memory_gb * 1e9:
         raise ServerError(
-            f"{describe_group(fullest)}: {size / 1e9:.0f} GB of weights do not fit on {gpu.name} with {gpu.memory_gb:.0f} GB; "
+            f"{describe_stages(fullest)}: {size / 1e9:.0f} GB of weights do not fit on {gpu.name} with {gpu.memory_gb:.0f} GB; "
             "see `aiprod fit` for the options and the GPUs with which they do"
         )
     if (minimum := ram_of(placed, gpu).min_bytes) > host_memory.total_bytes():
@@ -82,7 +82,7 @@ def memory_warnings(config: ServeConfig, families: Sequence[Family], gpu: GPUKin
         warn(f"warning: {shortage}")
     elif offloaded_bytes + loading_bytes > host_memory.ram_for_weights():
         warn(f"warning: {_ram_shortage_while_loading(offloaded_bytes + loading_bytes)}")
-    with start_rehearsal(WARNINGS, _rehearsal_inputs(config, likely_groups(placed), gpu), is_urgent=False) as findings:
+    with start_rehearsal(WARNINGS, _rehearsal_inputs(config, likely_colocated(placed), gpu), is_urgent=False) as findings:
 
         def tell() -> None:
             for warnings in findings().values():
@@ -111,12 +111,12 @@ def _ram_shortage_while_loading(size: float) -> str:
     return f"{problem}; if one is killed, start fewer, or use a machine with more of it (docs/tuning/starting.md)"
 
 
-def _max_weights(group: Group, families: Sequence[Family]) -> float:
+def _max_weights(group: StagesOnOneGPU, families: Sequence[Family]) -> float:
     """Add up the weights of a group, twice for the families that may keep them in float32."""
     wide = {family.name for family in families if family.options.dtype_name == "float32"}
     return sum(each.weights * (2 if each.family in wide else 1) for each in group)
 
 
-def _rehearsal_inputs(config: ServeConfig, groups: Sequence[Group], gpu: GPUKind) -> dict[str, Any]:
+def _rehearsal_inputs(config: ServeConfig, groups: Sequence[StagesOnOneGPU], gpu: GPUKind) -> dict[str, Any]:
     placed = [[asdict(each) for each in group] for group in groups]
     return {"families": list(config.served_args.values()), "groups": placed, "gpu": asdict(gpu)}

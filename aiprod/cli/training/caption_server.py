@@ -18,7 +18,7 @@ TIMEOUT_SECONDS = 300.0  # the timeout for one clip
 class ServerCaptioner:
     """Captions clips by calling `model` on the server at `url`. The URL ends in /v1."""
 
-    at_once = 4  # how many requests the caller may send concurrently
+    max_concurrent_calls = 4
 
     def __init__(self, url: str, *, model: str) -> None:
         key = os.environ.get(KEY_VARIABLE)

@@ -44,7 +44,7 @@ Model = Annotated[str, typer.Option(help="The model that the clips are for: a na
 
 
 @contextmanager
-def counted(what: str, total: int) -> Iterator[Callable[[int], None]]:
+def progress_bar(what: str, total: int) -> Iterator[Callable[[int], None]]:
     """Show a progress bar with the label `what` and the remaining time. Yield a function that sets how many items are done."""
     with Progress(*COLUMNS, console=err) as bars:
         bar = bars.add_task(what, total=total)
@@ -54,7 +54,7 @@ def counted(what: str, total: int) -> Iterator[Callable[[int], None]]:
 class TerminalWatcher:
     """Shows the messages and progress bars of a training run on stderr."""
 
-    progress_bar = staticmethod(counted)
+    progress_bar = staticmethod(progress_bar)
 
     def say(self, text: str) -> None:
         err.say(text)
@@ -73,7 +73,7 @@ def check(
 ) -> None:
     """Decode every file once, and say what is trained of it, or why it is left out."""
     with err.status("looking at the files"):
-        from aiprod.cli.videos.inprocess import family_named
+        from aiprod.cli.videos.inprocess import family_for_planning
         from aiprod.training.data.buckets import make_buckets
         from aiprod.training.data.check import check_clips, trains_audio
         from aiprod.training.data.files import printable_name
@@ -81,10 +81,10 @@ def check(
         from aiprod.training.data.rows import read_rows
         from aiprod.training.data.sheet import choose_sheet_path, make_sheet, save_sheet
 
-        family = family_named(model)
+        family = family_for_planning(model)
         rows = [with_prompts(row, family) for row in read_rows(clips, encoding=encoding)]
         sheet_path = choose_sheet_path(clips, rows, requested=sheet)
-    with counted("checking", len(rows)) as watch:
+    with progress_bar("checking", len(rows)) as watch:
         checked = check_clips(rows, make_buckets(family), audio=trains_audio(family), in_spans=True, watch=watch)
     used = sum(clip.bucket is not None for clip in checked)
     if as_json:
@@ -129,7 +129,7 @@ def cache(
         rows = read_rows(clips, encoding=encoding)
         folder = default_cache()
         latent_cache = Cache(folder, family, device=best_device())
-    with counted("checking", len(rows)) as watch:
+    with progress_bar("checking", len(rows)) as watch:
         checked = check_clips(
             rows,
             make_buckets(family),
@@ -144,14 +144,14 @@ def cache(
     def encode(shard: "Sequence[Clip]") -> "list[Example]":
         return Cache(folder, build_family(family_args(model, weights)), device=best_device()).encode_clips(shard, watch=lambda done: None)
 
-    with counted("encoding", len(used)) as watch:
+    with progress_bar("encoding", len(used)) as watch:
         if workers is None:
             examples = latent_cache.encode_clips(used, watch=watch)
         else:
             examples = [example for shard in _on_workers(workers, encode, used, runs_model=True, watch=watch) for example in shard]
     err.say(f"{len(used)} of {len(rows)} clips are in {folder}; `aiprod data check` says why others are left out")
     if decode is not None:
-        with counted("decoding", len(examples)) as watch:
+        with progress_bar("decoding", len(examples)) as watch:
             latent_cache.decode(examples, decode, watch=watch)
     print_result(folder, {"folder": str(folder), "given": len(rows), "cached": len(used)}, as_json=as_json)
 
@@ -195,13 +195,13 @@ def caption(
         return write_caption_files(shard, open_captioner(), hint=hint, watch=lambda done: None)
 
     if workers is not None:
-        with counted("describing", len(wordless)) as watch:
+        with progress_bar("describing", len(wordless)) as watch:
             for more in _on_workers(workers, describe, with_caption_files(wordless), runs_model=url is None, watch=watch):
                 remarks.errors.update(more.errors)
                 remarks.unheeded.update(more.unheeded)
     elif wordless:
         captioner = open_captioner()
-        with counted("describing", len(wordless)) as watch:
+        with progress_bar("describing", len(wordless)) as watch:
             remarks = write_captions(wordless, captioner, hint=hint, watch=watch)
     errors = {row.name: row.error for row in rows if row.error} | remarks.errors
     had = sum(bool(row.caption) for row in rows)
@@ -232,7 +232,7 @@ def _translate(
         return translate_captions(shard, open_captioner(), wanted=wanted, watch=lambda done: None)
 
     captioner = open_captioner() if rows and workers is None else None
-    with counted("translating", len(rows)) as watch:
+    with progress_bar("translating", len(rows)) as watch:
         if workers is not None:
             return dict(ChainMap(*_on_workers(workers, translate, rows, runs_model=runs_model, watch=watch)))
         return {} if captioner is None else translate_captions(rows, captioner, wanted=wanted, watch=watch)

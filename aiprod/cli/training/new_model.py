@@ -48,7 +48,7 @@ def train_new_model(
         # If only a plan is wanted and the recipe names a GPU (`card`), the plan is for another machine.
         # This machine's limits are then not checked.
         is_for_this_machine = not only_plan or run.recipe.card is None
-        plan = _show_model_plan(run, workers=workers, is_here=is_for_this_machine)
+        plan = _show_model_plan(run, workers=workers, is_for_this_machine=is_for_this_machine)
         if only_plan:
             # The keys of `run.rounds` are the parts that still need training.
             return {"folder": str(run.folder), "results": [], "missing_parts": list(run.rounds), **plan}
@@ -112,8 +112,8 @@ def _print_plan(
     return {"plan": table, "recipe": recipe.model_dump(mode="json")}
 
 
-def _show_model_plan(run: "ModelRun", *, workers: int, is_here: bool) -> dict[str, Any]:
-    """Print what is trained, on which clips, and at what cost. `is_here` is false if the plan is for another machine."""
+def _show_model_plan(run: "ModelRun", *, workers: int, is_for_this_machine: bool) -> dict[str, Any]:
+    """Print what is trained, on which clips, and at what cost."""
     from aiprod.training.finetune.estimate import format_duration
     from aiprod.training.pretrain.curriculum import has_phase_folders
     from aiprod.training.pretrain.text import count_terms
@@ -143,7 +143,7 @@ def _show_model_plan(run: "ModelRun", *, workers: int, is_here: bool) -> dict[st
     ]
     steps = {part: recipe.parts[part].model_copy(update={"steps": rounds[part].steps}) for part in going_on}
     timed = recipe.model_copy(update={"parts": recipe.parts | steps})
-    plan = _print_plan(facts, timed, footage, parts=run.parts_to_train, workers=workers, folder=run.folder if is_here else None)
+    plan = _print_plan(facts, timed, footage, parts=run.parts_to_train, workers=workers, folder=run.folder if is_for_this_machine else None)
     return plan | {"recipe": recipe.model_dump(mode="json")}
 
 

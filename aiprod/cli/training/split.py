@@ -46,7 +46,7 @@ def split(
             """Show the progress. `seconds` is the length of the video material that has been read so far."""
             status.update(f"dividing: {len(results)} of {len(films)} videos, {format_duration(seconds)} read")
 
-        splitting = split_videos(films, output, below=root, longest=longest, side=side, watch=watch, workers=ray_workers)
+        splitting = split_videos(films, output, source_root=root, longest=longest, side=side, watch=watch, workers=ray_workers)
         with closing(splitting) as split_results:
             for result in split_results:
                 if result.error is not None and not film.is_dir():  # in a folder, one bad video does not stop the others

@@ -31,7 +31,7 @@ PROMPT_LIKE_COLUMN = re.compile(
     re.IGNORECASE,
 )
 # For each request field, a string of the other column names that mean it, separated by spaces. Ambiguous names are left out.
-COLUMN_NAMES = {
+COLUMN_ALIASES = {
     "custom_id": "id",
     "negative_prompt": "negative neg_prompt n_prompt negative_prompts",
     "num_frames": "frames frame_num",
@@ -47,12 +47,12 @@ COLUMN_NAMES = {
 }
 # The field that each alternative column name means.
 SYNONYMS = {
-    **{name: field for field, names in COLUMN_NAMES.items() for name in names.split()},
+    **{name: field for field, names in COLUMN_ALIASES.items() for name in names.split()},
     # Also the field names of other video APIs.
     **{name: rule.ours for name, rule in other_clients.FIELDS.items() if isinstance(rule, Synonym)},
 }
 # The request fields that a column may set.
-FIELDS = {
+COLUMN_FIELDS = {
     *("custom_id", "size", "aspect_ratio", *MEDIA_NAMES),
     *(VideoFields.model_fields.keys() - {"metadata"}),  # excluded: data sets use that column name for anything
     # Each pipeline's fields, under the names that clients use (RENAMED), without those that clients cannot set (INTERNAL).
@@ -93,12 +93,12 @@ IMAGE_COLUMN = re.compile(r"image|img|photo|picture|frame")  # matches the name 
 LIKE_A_TYPO = 0.75  # the similarity from which a name counts as a misspelt field: one wrong letter in four
 
 
-def field_of(column: str, added: Container[str] = ()) -> str:
-    """Return the field that a column's name means. The fields that plugins have `added` come before the synonyms of others."""
+def field_of(column: str, plugin_fields: Container[str] = ()) -> str:
+    """Return the field that a column's name means. The `plugin_fields` come before the synonyms of other fields."""
     name = _as_the_api_spells(column)
-    if column in added:
+    if column in plugin_fields:
         return column
-    return name if name in added else SYNONYMS.get(name, name)
+    return name if name in plugin_fields else SYNONYMS.get(name, name)
 
 
 @cache
@@ -116,10 +116,10 @@ def resembled_field(name: str, *, beside: Collection[str]) -> str | None:
 @cache
 def _similar_fields(name: str) -> list[str]:
     called_so = [field for field, others in FIELD_SYNONYMS.items() if name in others.split()]
-    alike = [each for each in (*FIELDS, *SYNONYMS) if each[:1] == name[:1] and abs(len(each) - len(name)) <= 1]
+    alike = [each for each in (*COLUMN_FIELDS, *SYNONYMS) if each[:1] == name[:1] and abs(len(each) - len(name)) <= 1]
     misspelt = get_close_matches(name, alike, n=1, cutoff=LIKE_A_TYPO)
     meant = (SYNONYMS.get(each, each) for each in (*called_so, *misspelt))
-    return [field for field in meant if field in FIELDS and field != "custom_id"]
+    return [field for field in meant if field in COLUMN_FIELDS and field != "custom_id"]
 
 
 def names_image(column: str, cell: Any) -> bool:

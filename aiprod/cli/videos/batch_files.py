@@ -20,15 +20,15 @@ class WrittenFiles:
     """Tracks the files that `aiprod batch` has written into a folder, and replaces only those.
 
     - `inputs`: the batch's own input files. They are never replaced.
-    - `listed`: the names of the output files that earlier runs recorded among their results.
+    - `earlier_outputs`: the names of the output files that earlier runs recorded among their results.
 
-    A file in `listed` has no checksum if a release before 0.5.0 wrote it. The user may have edited such a file,
+    A file in `earlier_outputs` has no checksum if a release before 0.5.0 wrote it. The user may have edited such a file,
     so it is copied to BACKUP_FOLDER before it is replaced.
     """
 
-    def __init__(self, folder: Path, *, listed: Collection[str], inputs: Iterable[Path]) -> None:
+    def __init__(self, folder: Path, *, earlier_outputs: Collection[str], inputs: Iterable[Path]) -> None:
         self._folder = folder
-        self._listed = listed
+        self._earlier_outputs = earlier_outputs
         # The device and inode number of each input. `_identity` returns None for a missing file.
         self._inputs = {_identity(path) for path in inputs} - {None}
         self._checksums = defaultdict[str, set[str]](set)  # every checksum that was written, by file name
@@ -69,7 +69,7 @@ class WrittenFiles:
             return None
         if name in self._checksums:
             return None if _checksum_of(path) in self._checksums[name] else "has been edited"
-        return None if name in self._listed and path.is_file() else "was not written by `aiprod batch`"
+        return None if name in self._earlier_outputs and path.is_file() else "was not written by `aiprod batch`"
 
     def _note(self, name: str, checksum: str) -> None:
         if checksum not in self._checksums[name]:

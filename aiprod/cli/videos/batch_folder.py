@@ -20,7 +20,7 @@ from itertools import chain, count
 from pathlib import Path
 
 from aiprod.cli.videos.batch_files import WrittenFiles, add_to_journal, read_journal
-from aiprod.cli.videos.batch_requests import INLINE_DIGEST_LENGTH, Row
+from aiprod.cli.videos.batch_requests import LEGACY_DIGEST_LENGTH, Row
 from aiprod.cli.videos.outputs import FORMATS, SUFFIXES
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.presence import exists
@@ -71,7 +71,7 @@ class BatchFolder:
         listed = {outcome.file for outcome in recorded}
         if recorded or exists(self._pending):
             listed.add(RESULTS_TABLE)
-        self.files = WrittenFiles(path, listed=listed, inputs=inputs)
+        self.files = WrittenFiles(path, earlier_outputs=listed, inputs=inputs)
 
     def check(self, rows: Iterable[Row]) -> None:
         """Raise InvalidRequestError if writing the table, or a video that is still missing, would overwrite a user's file."""
@@ -85,7 +85,7 @@ class BatchFolder:
         known = {made.id: made.digest for made in self._outcomes.values() if self.has_video(made.id, made.digest)}
         if (pending := self.read_pending()) is not None:
             known |= pending.digests
-        inline = {digest for digest in known.values() if len(digest) == INLINE_DIGEST_LENGTH}
+        inline = {digest for digest in known.values() if len(digest) == LEGACY_DIGEST_LENGTH}
         if inline:
             rows = [_with_known_digest(row, inline) for row in rows]
         return _with_known_ids(rows, known)
@@ -135,7 +135,7 @@ def _likely_suffix(row: Row) -> str:
 
 
 def _with_known_digest(row: Row, inline: set[str]) -> Row:
-    digest = row.inline_digest()
+    digest = row.legacy_digest()
     return replace(row, digest=digest) if digest in inline else row
 
 

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from aiprod.cli.videos.batch_columns import FIELDS, read_cell
+from aiprod.cli.videos.batch_columns import COLUMN_FIELDS, read_cell
 from deployments.service.parsing.request_reader import VideoFields
 
 Schema = Mapping[str, Any]  # the JSON schema of a field
@@ -18,7 +18,7 @@ class ServedPlugins:
         self._fields_by_model: dict[str, dict[str, Schema]] = {}
         for model in models:
             schemas = (each["fields"]["properties"] for each in model["pipelines"].values())
-            own = {name: each[name] for each in schemas for name in each.keys() - FIELDS - VideoFields.model_fields.keys()}
+            own = {name: each[name] for each in schemas for name in each.keys() - COLUMN_FIELDS - VideoFields.model_fields.keys()}
             self.pipelines.update(model["pipelines"])
             self.fields |= own
             self._fields_by_model |= dict.fromkeys((model["id"], *model.get("aliases", ())), own)

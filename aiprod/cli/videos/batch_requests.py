@@ -13,7 +13,7 @@ from typing import Any
 
 from aiprod_client.settings import data_url
 
-INLINE_DIGEST_LENGTH = 16  # the number of hex digits that `Row.inline_digest` returns
+LEGACY_DIGEST_LENGTH = 16  # the number of hex digits that `Row.legacy_digest` returns
 
 
 @dataclass(frozen=True)
@@ -35,7 +35,7 @@ class Row:
     digest: str = ""  # the request's hash, from `digest_of`
     error: str | None = None
     has_own_id: bool = False  # whether the input file gave the id; otherwise it was generated
-    blanks: Mapping[str, Any] = field(default_factory=dict[str, Any])  # null or empty cells, by field; for `inline_digest`
+    blank_cells: Mapping[str, Any] = field(default_factory=dict[str, Any])  # null or empty cells, by field; for `legacy_digest`
 
     @property
     def media(self) -> set[MediaPlaceholder]:
@@ -50,13 +50,13 @@ class Row:
         """Return the body to send, with each placeholder replaced by the id of its uploaded file."""
         return _replace_media(self.body, lambda _, medium: {"file_id": file_ids[medium]})
 
-    def inline_digest(self) -> str:
+    def legacy_digest(self) -> str:
         """Return the request's hash in the form that output folders of earlier releases have, so that they can be resumed.
 
         This form hashes the body together with the blank fields, and with each media file inlined as a data URL.
         """
         body = _replace_media(self.body, lambda key, medium: {key: data_url(medium.source, key)})
-        return _hash({**self.blanks, **body})[:INLINE_DIGEST_LENGTH]
+        return _hash({**self.blank_cells, **body})[:LEGACY_DIGEST_LENGTH]
 
 
 def digest_of(body: Mapping[str, Any]) -> str:

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from aiprod.cli.videos.batch_columns import (
-    FIELDS,
+    COLUMN_FIELDS,
     PROMPT_COLUMNS,
     PROMPT_LIKE_COLUMN,
     field_of,
@@ -78,7 +78,7 @@ def read_rows(
     `say` prints a note for the user.
     """
     plugins = ServedPlugins(models)
-    records = read_prompt_file(path, say, column=prompt_column, encoding=encoding, ignored=ignored, added=plugins.fields)
+    records = read_prompt_file(path, say, column=prompt_column, encoding=encoding, ignored=ignored, plugin_fields=plugins.fields)
     if not 1 <= len(records) <= MAX_LINES:
         way_out = "split it" if records else "write a prompt on each line"
         message = f"{path} has {len(records)} rows, and a batch 1 to {MAX_LINES}; {way_out}"
@@ -125,7 +125,7 @@ def _prompt_columns(path: Path, columns: Collection[str], say: Say) -> dict[str,
         say(f"the prompts are taken from the column {shown(alike[name])}")
     # Lines in OpenAI's shape have their prompts inside, and some pipelines for videos take none.
     needs_prompts = names.isdisjoint(("body", "reference_video"))
-    if name is None and (alike or (needs_prompts and not names <= FIELDS)):
+    if name is None and (alike or (needs_prompts and not names <= COLUMN_FIELDS)):
         problem = f"has nothing in a column `prompt`, but has {_listed(alike.values() or columns)}"
         raise InvalidRequestError(f"{path} {problem}; {PROMPT_COLUMN_HINT}", field="file")
     return {column: "prompt" for column in columns if field_of(column) == name}
@@ -165,8 +165,8 @@ class _RowReader:
     def read(self, record: Record, position: int) -> Iterator[Row]:
         """Yield a record's request, or one for each image that it asks for."""
         cells = self._cells(record.fields)
-        added = self._plugin_fields(cells)
-        outer = {self._field_of(column, added): cell for column, cell in cells.items()}
+        plugin_fields = self._plugin_fields(cells)
+        outer = {self._field_of(column, plugin_fields): cell for column, cell in cells.items()}
         is_line = isinstance(outer.get("body"), dict)  # in OpenAI's shape
         prompt = str((outer["body"] if is_line else outer).get("prompt") or "")
         own_id = outer.get("custom_id", _id_in(record.key, prompt=prompt))
@@ -174,7 +174,7 @@ class _RowReader:
         try:
             if record.error:
                 raise InvalidRequestError(record.error)
-            own, blanks = self._fields(self._cells(outer["body"]) if is_line else cells, is_line=is_line)
+            own, blank_cells = self._fields(self._cells(outer["body"]) if is_line else cells, is_line=is_line)
             if isinstance(own.get("prompt"), str) and not (is_line or self._plain_prompts):
                 own = self._with_inline_settings(own)
                 row = _named_row(own_id, prompt=own["prompt"], position=position)
@@ -187,7 +187,7 @@ class _RowReader:
             yield replace(row, error=f"line {record.line}{':' if error.field else ''} {error.message}")
             return
         for each, body in zip(ids, bodies, strict=True):
-            yield replace(row, id=each, body=body, digest=digest_of(body), blanks=blanks)
+            yield replace(row, id=each, body=body, digest=digest_of(body), blank_cells=blank_cells)
 
     def _cells(self, cells: Fields) -> Fields:
         return {column: cell for column, cell in cells.items() if column.casefold() not in self._ignored}
@@ -197,30 +197,30 @@ class _RowReader:
         named = (cell for column, cell in cells.items() if field_of(column) == "model" and not is_blank("model", cell))
         return self._plugins.fields_for(next(named, self._options.get("model")))
 
-    def _field_of(self, column: str, added: Collection[str]) -> str | None:
+    def _field_of(self, column: str, plugin_fields: Collection[str]) -> str | None:
         """Return the field that a column's role or name stands for. None: another column has that role."""
-        field = field_of(column, added)
+        field = field_of(column, plugin_fields)
         return self._roles.get(column) or (None if field in self._filled_by_roles else field)
 
     def _fields(self, cells: Fields, *, is_line: bool) -> tuple[Fields, Fields]:
         """Return a row's filled and blank fields. Only a table's row may have columns of its own."""
         own: Fields = {}
-        blanks: Fields = {}
+        blank_cells: Fields = {}
         unknown: list[str] = []
-        added = self._plugin_fields(cells)
+        plugin_fields = self._plugin_fields(cells)
         for column, cell in cells.items():
-            field = self._roles.get(column, field_of(column, added)) if is_line else self._field_of(column, added)
+            field = self._roles.get(column, field_of(column, plugin_fields)) if is_line else self._field_of(column, plugin_fields)
             if field == "custom_id":
                 continue
             if field is None:
                 self.left_out.add(column)
             elif is_blank(field, cell):
-                blanks[field] = cell
-            elif is_line or field in FIELDS or field in added:
+                blank_cells[field] = cell
+            elif is_line or field in COLUMN_FIELDS or field in plugin_fields:
                 if is_line:
                     value = cell
-                elif field in added:
-                    value = read_plugin_cell(field, cell, added[field])
+                elif field in plugin_fields:
+                    value = read_plugin_cell(field, cell, plugin_fields[field])
                     self.for_plugins.add(column)
                 else:
                     field, value = read_cell(field, cell)
@@ -231,7 +231,7 @@ class _RowReader:
         for column in unknown:
             _check_own_column(column, cells[column], beside=own)
         self.left_out.update(unknown)
-        return own, blanks
+        return own, blank_cells
 
     def _with_inline_settings(self, own: Fields) -> Fields:
         """Return a row's fields with the settings that stand in its prompt."""

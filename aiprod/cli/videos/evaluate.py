@@ -8,7 +8,7 @@ import typer
 
 from aiprod.cli.exits import AsJson, print_json, warn
 from aiprod.cli.terminal import print_fields
-from aiprod.cli.training.data import counted
+from aiprod.cli.training.data import progress_bar
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.hub.catalogue import DEFAULT_PARTS, or_default
 from aiprod_components.hub.repositories import fetch_folder
@@ -51,7 +51,7 @@ def evaluate(one: Folder, other: Folder, dinov2: Dino = None, fvd: I3D = None, l
 
     pairs = pair_up(one, other)
     folder = None if dinov2 is None else fetch_folder(or_default(dinov2, part="dinov2"))
-    with counted("comparing", len(pairs)) as watch:
+    with progress_bar("comparing", len(pairs)) as watch:
         found = compare_videos(pairs, i3d=fvd, alexnet=lpips, dinov2=folder, watch=watch)
     if not found.shows_world:  # the videos do not look like the miniature's training data
         way_out = "" if dinov2 else "; add --dinov2 default"

@@ -128,13 +128,13 @@ def plan(
     settings: VideoSettings,
 ) -> None:
     """Show the steps that a video would take and the work of each. Needs no server and no weights."""
-    from aiprod.cli.videos.inprocess import family_named, plan_for_model
+    from aiprod.cli.videos.inprocess import family_for_planning, plan_for_model
     from aiprod_components.plan import cost_of
     from deployments.service.catalogue import describe_plan
 
     settings = with_image_defaults(settings)
-    make = partial(family_named, more=arg or (), plugins=plugin or ())
-    planned = plan_for_model(prompt, settings, make=make, plugins=named_models.plugin_names(arg or (), plugin or ()))
+    make = partial(family_for_planning, more=arg or (), plugins=plugin or ())
+    planned = plan_for_model(prompt, settings, family_factory=make, plugins=named_models.plugin_names(arg or (), plugin or ()))
     described = describe_plan(planned)
     if as_json:
         print_json(described)
@@ -229,7 +229,9 @@ def _run_here(
     def make(model: str) -> "Family":
         return named_models.build_family(named_models.family_args(model, weights, more, plugins=plugins))
 
-    planned = inprocess.plan_for_model(prompt, settings, make=make, weights=weights, plugins=named_models.plugin_names(more, plugins))
+    planned = inprocess.plan_for_model(
+        prompt, settings, family_factory=make, weights=weights, plugins=named_models.plugin_names(more, plugins)
+    )
     _check_lora_folder(planned.family, planned.plan, asked_for=settings.loras or ())
     if planned.family.warning:
         exits.warn(f"{planned.family.name}: {planned.family.warning}")

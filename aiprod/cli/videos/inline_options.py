@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from aiprod.cli.videos.batch_columns import FIELDS, IMAGE_ENDING, MEDIUM_ENDING, field_of, read_cell
+from aiprod.cli.videos.batch_columns import COLUMN_FIELDS, IMAGE_ENDING, MEDIUM_ENDING, field_of, read_cell
 from aiprod_components.errors import InvalidRequestError, shown
 
 Setting = tuple[str, Any]  # a field and its value
@@ -42,11 +42,11 @@ VALUE_PATTERNS = {
 # Matches `--name` at the start of the text, or after whitespace, a comma or a semicolon. The name may not end in a hyphen.
 # A value in quotes is matched too, as in `--n "dull --flat"`, so that its hyphens do not start another option.
 OPTION = re.compile(r"""(?<![^\s,;])--(?P<name>[A-Za-z][\w-]*+)(?<!-)(?:[\s=]+(?P<quoted>"[^"]*"|'[^']*')(?!\S)|(?![^\s=]))""")
-# Two hyphens can also be a dash in a sentence. A `--word` is taken as prose if the text after it matches ASIDE or TWO_WORDS.
-ASIDE = re.compile(r"[^-\d]{0,200}[^\W\d]--(?!\w)")  # words up to closing dashes, as in "the sea --calm and blue-- at dawn"
+# Two hyphens can also be a dash in a sentence. A `--word` is prose if the text after it matches PHRASE_BETWEEN_DASHES or TWO_WORDS.
+PHRASE_BETWEEN_DASHES = re.compile(r"[^-\d]{0,200}[^\W\d]--(?!\w)")  # words up to closing dashes, as in "the sea --calm and blue-- at dawn"
 TWO_WORDS = re.compile(r"\s+[^\W\d_]+,?\s+[^\W\d_]")  # two more words, where an option would have one value
-# TWO_WORDS is not applied to these options, since their values may be several words. FIELDS has the names of request fields.
-MULTI_WORD_OPTIONS = {"n", "i", "no", "neg", "style", *FIELDS}
+# TWO_WORDS is not applied to these options, since their values may be several words.
+MULTI_WORD_OPTIONS = {"n", "i", "no", "neg", "style", *COLUMN_FIELDS}
 LORA = re.compile(r"<lora:([^:<>]+)(?::(-?\d*\.?\d+))?>", re.IGNORECASE)  # <lora:NAME> or <lora:NAME:SCALE>
 IMAGE_MARK = "@@"  # separates a prompt from its first frame: "a cat@@cat.png"
 # Text that looks like a setting, and is still in the prompt after the accepted settings were removed. Such a prompt is refused.
@@ -124,7 +124,7 @@ def _split_options(written: str) -> tuple[str, list[_Option]]:
 def _is_prose(found: re.Match[str]) -> bool:
     """Return whether two hyphens stand for a dash in a sentence."""
     name = found["name"]
-    if ASIDE.match(found.string, found.end("name")):
+    if PHRASE_BETWEEN_DASHES.match(found.string, found.end("name")):
         return True
     return name.isalpha() and field_of(name) not in MULTI_WORD_OPTIONS and TWO_WORDS.match(found.string, found.end("name")) is not None
 

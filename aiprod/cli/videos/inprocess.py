@@ -22,20 +22,25 @@ if TYPE_CHECKING:
 
 
 def plan_for_model(
-    prompt: str, settings: VideoSettings, *, make: Callable[[str], Family], weights: str | None = None, plugins: Sequence[str] = ()
+    prompt: str,
+    settings: VideoSettings,
+    *,
+    family_factory: Callable[[str], Family],
+    weights: str | None = None,
+    plugins: Sequence[str] = (),
 ) -> PlannedRequest:
     """Validate and plan a request.
 
-    `make` builds a family from the model in `settings`, which may be a family's name, a folder or a hub name.
-    `weights` is the user's `--weights`, if given. `plugins` names the plugins that `make` loads.
+    `family_factory` builds a family from the model in `settings`, which may be a family's name, a folder or a hub name.
+    `weights` is the user's `--weights`, if given. `plugins` names the plugins that `family_factory` loads.
     """
     model, pipeline = split_model(settings.model or DEFAULT_FAMILY, weights, plugins=plugins)
-    family = make(model)
+    family = family_factory(model)
     served_name = f"{family.name}/{pipeline}".rstrip("/")  # `pipeline` is "" if the user has named none
     return plan_request(prompt, replace(settings, model=served_name), family=family)
 
 
-def family_named(name: str, *, hint: str = "", more: Sequence[str] = (), plugins: Sequence[str] = ()) -> Family:
+def family_for_planning(name: str, *, hint: str = "", more: Sequence[str] = (), plugins: Sequence[str] = ()) -> Family:
     """Build a family for planning only, without reading its weights.
 
     `hint` is a name, such as that of the weights' folder, from which the model's version may be guessed.

@@ -24,7 +24,7 @@ SETTINGS = {setting.name: setting.type for setting in fields(VideoSettings)}  # 
 # Each setting's help text, by name. The pattern matches the docstring's indented lines of the form "name: text".
 HELP = dict(re.findall(r"^ +(\w+): (.+)$", VideoSettings.__doc__ or "", re.MULTILINE))
 # The settings whose option has another name. For example, `num_frames` is set by --frames.
-RENAMED = {
+OPTION_NAMES = {
     "num_frames": "frames",
     "num_inference_steps": "steps",
     "keyframes": "keyframe",
@@ -35,16 +35,16 @@ RENAMED = {
     "loras": "lora",
     "more": "set",  # `more` holds any other fields of the API
 }
-FLAGS = {name: f"--{RENAMED.get(name, name).replace('_', '-')}" for name in SETTINGS}  # each setting's option, such as --frames
+FLAGS = {name: f"--{OPTION_NAMES.get(name, name).replace('_', '-')}" for name in SETTINGS}  # each setting's option, such as --frames
 # The server's error messages name API fields, such as `num_frames`. The command line shows these options in their place.
 # A name without an underscore, such as `size`, may be an ordinary word in a message. So only two such names are replaced.
 FLAGS_IN_MESSAGES = {name: flag for name, flag in FLAGS.items() if "_" in name or name in ("keyframes", "tracks")} | {
     "input_reference": "--image"
 }
 # `--set FIELD=VALUE` refuses a setting that has an option of its own. These settings are the exceptions.
-ALSO_BY_SET = {"seconds", "guidance_scale_2", "guidance_interval", "guidance_reuse_after", "boundary_ratio", "flow_shift"}
+ALSO_ALLOWED_IN_SET = {"seconds", "guidance_scale_2", "guidance_interval", "guidance_reuse_after", "boundary_ratio", "flow_shift"}
 # The repeatable options, each with its metavar and its help.
-REPEATED = {
+REPEATABLE_OPTIONS = {
     "keyframes": ("FRAME=FILE", "An image for a frame of the video."),
     "reference_images": ("FILE", "An image of a person or a thing that the video shows."),
     "reference_videos": ("FILE", "A video that the new one follows: an mp4, mov or webm file. MiniMax-H3 takes several."),
@@ -67,8 +67,8 @@ def _option(name: str) -> Any:
     """Return the annotated type that makes a setting a typer option."""
     section = next((title for title, names in SECTIONS.items() if name in names.split()), INPUTS_SECTION)
     option = functools.partial(typer.Option, FLAGS[name], rich_help_panel=section)
-    if name in REPEATED:
-        metavar, text = REPEATED[name]
+    if name in REPEATABLE_OPTIONS:
+        metavar, text = REPEATABLE_OPTIONS[name]
         return Annotated[list[str] | None, option(metavar=metavar, help=f"{text} Can be repeated.")]
     # In the help, a setting's name in backticks becomes the name of its option.
     text = re.sub(r"`(.*?)`", lambda quoted: FLAGS.get(quoted[1], quoted[1]), HELP.get(name, ""))
@@ -120,7 +120,7 @@ def with_settings(command: Callable[..., None]) -> Callable[..., None]:
         chosen["keyframes"] = tuple(map(_keyframe, chosen["keyframes"] or []))
         chosen["tracks"] = tuple(map(_track, chosen["tracks"] or []))
         chosen["loras"] = dict_without_repeats(map(read_lora, chosen["loras"] or []), option="--lora")
-        values = {name: chosen.pop(name) for name in ALSO_BY_SET}
+        values = {name: chosen.pop(name) for name in ALSO_ALLOWED_IN_SET}
         named = [(name, value) for name, value in values.items() if value is not None]
         others = [*map(_other, chosen["more"] or []), *named]
         chosen["more"] = dict_without_repeats(others, option="--set")
@@ -179,7 +179,7 @@ def _other(text: str) -> tuple[str, Any]:
     name, equals, value = text.partition("=")
     if not equals:
         raise InvalidRequestError(f"--set must be FIELD=VALUE, such as sampler=heun, got {text!r}", field="set")
-    if name in ("prompt", "input_reference") or name in SETTINGS.keys() - ALSO_BY_SET:
+    if name in ("prompt", "input_reference") or name in SETTINGS.keys() - ALSO_ALLOWED_IN_SET:
         raise InvalidRequestError(f"--set {name} is an argument of its own; see --help", field=name)
     try:
         return name, json.loads(value)

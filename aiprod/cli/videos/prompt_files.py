@@ -9,7 +9,7 @@ from dataclasses import replace
 from itertools import islice
 from pathlib import Path
 
-from aiprod.cli.videos.batch_columns import FIELDS, PROMPT_COLUMNS, PROMPT_LIKE_COLUMN, field_of
+from aiprod.cli.videos.batch_columns import COLUMN_FIELDS, PROMPT_COLUMNS, PROMPT_LIKE_COLUMN, field_of
 from aiprod.cli.videos.workbooks import WORKBOOK_SUFFIXES, read_workbook
 from aiprod_components.errors import InvalidRequestError, MissingColumnError, shown
 from aiprod_components.files.tables import read_table
@@ -48,19 +48,19 @@ def read_prompt_file(
     column: str | None = None,
     encoding: str | None = None,
     ignored: Collection[str] = (),
-    added: Collection[str] = (),
+    plugin_fields: Collection[str] = (),
 ) -> list[Record]:
     """Read a file in the format that its extension or its first lines indicate.
 
     `column` is the name of the prompt column, if the user gave one. `ignored` has the names given with --ignore-column.
-    `added` has the request fields that plugins add. Raises InvalidRequestError.
+    `plugin_fields` has the request fields that plugins add. Raises InvalidRequestError.
     """
     ending = path.suffix.lower()
     may_be_list = ending not in (*WORKBOOK_SUFFIXES, *TABLE_SUFFIXES) and not column
     if may_be_list and (records := _read_list(path, say, encoding)) is not None:
         return records
     table = _read_sheets(path, say, column) if ending in WORKBOOK_SUFFIXES else _read_table(path, column, encoding)
-    _check_unread_keys(table, path, ignored, added)
+    _check_unread_keys(table, path, ignored, plugin_fields)
     # The note says what the reader has skipped. Lines that were skipped as titles may in fact be prompts.
     if table.note:
         hint = f"; {PROMPT_LIST_HINT}" if may_be_list and table.titles else ""
@@ -70,12 +70,12 @@ def read_prompt_file(
     return [replace(record, fields={"body": record.fields}, key="") if record.key == "body" else record for record in table.records]
 
 
-def _check_unread_keys(table: Table, path: Path, ignored: Collection[str], added: Collection[str]) -> None:
+def _check_unread_keys(table: Table, path: Path, ignored: Collection[str], plugin_fields: Collection[str]) -> None:
     """Raise InvalidRequestError if a JSON file has a request field outside its rows, since no video would get that setting."""
     left_out = {name.casefold() for name in ignored}
     for key in table.unread_keys:
-        field = field_of(key, added)
-        if (field in FIELDS or field in added) and field != "custom_id" and key.casefold() not in left_out:
+        field = field_of(key, plugin_fields)
+        if (field in COLUMN_FIELDS or field in plugin_fields) and field != "custom_id" and key.casefold() not in left_out:
             way_out = f"move it into each row or into an option, or leave it out with --ignore-column {shown(key)}"
             raise InvalidRequestError(f"{path} has the setting {shown(key)} beside its rows, where it is not read; {way_out}", field="file")
 
@@ -146,7 +146,9 @@ def _names_columns(line: str) -> bool:
             continue
         names = {field_of(cell) for cell in cells if cell}
         known = {
-            name for name in names if name in FIELDS or name in HEADER_WORDS or name in PROMPT_COLUMNS or PROMPT_LIKE_COLUMN.fullmatch(name)
+            name
+            for name in names
+            if name in COLUMN_FIELDS or name in HEADER_WORDS or name in PROMPT_COLUMNS or PROMPT_LIKE_COLUMN.fullmatch(name)
         }
         has_prompts = any(word in ("prompt", "prompts") for name in names for word in name.split("_"))
         if separator in ",;" and f"{separator} " in line:  # as in a sentence

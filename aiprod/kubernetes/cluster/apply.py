@@ -12,13 +12,13 @@ from urllib.parse import quote
 from aiprod.kubernetes.cluster.api_server import APPLY_PATCH, ApiServer, KubernetesError, Object, UnavailableError
 from aiprod.kubernetes.cluster.manifests import Manifest
 from aiprod.kubernetes.cluster.preconditions import unmet_preconditions
-from aiprod.kubernetes.cluster.variables import DIGESTS_MANAGER, add_digests, keep_digests, record_first_digests
+from aiprod.kubernetes.cluster.variables import DIGESTS_MANAGER, add_digests, keep_digests, record_baseline_digests
 
 OPERATORS = {"ray.io": "KubeRay", "monitoring.coreos.com": "Prometheus' operator"}  # the operator that provides each API group
 KUBERAY = "kuberay-operator"  # the name under which KubeRay owns fields in server-side apply (its "field manager")
 
 
-class Change:
+class CheckedManifests:
     """Manifests that have been checked and are ready to apply.
 
     The constructor runs the checks, and changes nothing in the cluster. It raises one KubernetesError that lists the problems.
@@ -41,7 +41,7 @@ class Change:
         # Before any Secret changes, record hashes of the running pods' environment variables. Comparing with those hashes
         # later shows whether the variables have changed, which needs a new Ray cluster (see `variables.py`).
         for service in (each for each in self._manifests if each.kind == "RayService"):
-            record_first_digests(self._server, namespace=service.namespace, name=service.name)
+            record_baseline_digests(self._server, namespace=service.namespace, name=service.name)
         for number, manifest in enumerate(self._manifests):
             try:
                 if manifest.kind == "RayService":
@@ -99,7 +99,7 @@ class Change:
         add_digests(self._server, service)
         self._send(service)
         keep_digests(self._server, service)
-        record_first_digests(self._server, namespace=service.namespace, name=service.name)
+        record_baseline_digests(self._server, namespace=service.namespace, name=service.name)
 
     def _send(self, manifest: Manifest, **query: str) -> None:
         resource = self._resources[manifest.api_version, manifest.kind]

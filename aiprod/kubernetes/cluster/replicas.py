@@ -18,13 +18,13 @@ from deployments.config.defaults import DISPATCHER, INGRESS
 
 SCRIPT_SECONDS = 60  # the timeout of one script
 # The part that both scripts share: an HTTP opener that bypasses proxies, and sends Ray's auth token.
-OPENER = """\
+OPENER_SCRIPT = """\
 opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 opener.addheaders = [("Authorization", "Bearer " + os.environ.get("RAY_AUTH_TOKEN", ""))]"""
 # A script that fetches the URLs given as its arguments.
 FETCH_SCRIPT = f"""  # a script that prints the body of each URL
 import os, sys, urllib.request
-{OPENER}
+{OPENER_SCRIPT}
 for url in sys.argv[1:]:
     print(opener.open(url, timeout=20).read().decode())
 """
@@ -38,7 +38,7 @@ WORKER_URL = "http://127.0.0.1:8265/api/v0/workers?filter_keys=worker_id&filter_
 # so a missing record counts only if the list is complete.
 HEAD_STATE_SCRIPT = f"""
 import json, os, urllib.request
-{OPENER}
+{OPENER_SCRIPT}
 state = "down"
 try:
     serve = json.load(opener.open("{APPLICATIONS_URL}", timeout=20))
@@ -79,8 +79,8 @@ class Replica:
 class HeadState(Enum):
     """Says whether a cluster's head still has Ray's state."""
 
-    WHOLE = "whole"  # its applications run, and Redis has their records
-    FORGOTTEN = "forgotten"  # its applications run, but Redis has lost their records
+    INTACT = "whole"  # its applications run, and Redis has their records
+    RECORDS_LOST = "forgotten"  # its applications run, but Redis has lost their records
     DOWN = "down"  # Serve does not answer, or has no application
 
 

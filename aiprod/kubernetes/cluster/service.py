@@ -42,7 +42,7 @@ OWN_PODS_SELECTOR = "app.kubernetes.io/part-of=aiprod,ray.io/cluster"  # the lab
 SERVE_LABEL = "ray.io/serve"  # the label by which the Kubernetes Service selects pods; KubeRay puts it on every worker
 # A scheduling gate: Kubernetes does not schedule a pod that has it. The supervisor puts it on a cluster's pools, so
 # that their new pods do not take the GPUs that are being handed to another cluster.
-GATE = {"name": "aiprod-handover"}
+HANDOVER_GATE = {"name": "aiprod-handover"}
 STARTING_REASONS = ("ContainerCreating", "PodInitializing")  # the reasons for which a container waits during a normal start
 SCHEDULER_SUFFIX = re.compile(r"\.? (no new claims to deallocate|preemption: ).*", re.DOTALL)  # the irrelevant end of a scheduler's message
 WAITING_PREFIX = "waits:"  # the prefix of `Pod.problem` for a pod that cannot start
@@ -91,7 +91,7 @@ class Pod:
     requests: Mapping[str, int] = field(default_factory=dict[str, int])
 
     @property
-    def is_ending(self) -> bool:
+    def is_terminating(self) -> bool:
         return self.phase == "Terminating"
 
     @property
@@ -103,9 +103,9 @@ class Pod:
         return Resources({**self.requests, GPU: self.gpus})
 
     @property
-    def lacks(self) -> Resources:
+    def unmet_requests(self) -> Resources:
         """The resources that an unscheduled GPU pod requests, and that the scheduler reports as insufficient."""
-        if self.node or self.is_ending or not self.gpus:
+        if self.node or self.is_terminating or not self.gpus:
             return Resources()
         return Resources(
             {name: max(self.resources[name], 1) for name in RESOURCE_UNITS if f"Insufficient {name}" in (self.waits_for or "")}
@@ -114,7 +114,7 @@ class Pod:
     @property
     def problem(self) -> str | None:
         """What keeps the pod from running, or None if it is running, starting or ending normally."""
-        if self.is_ending or self.is_gated:
+        if self.is_terminating or self.is_gated:
             return None
         if self.ended:
             return "; ".join(f"container {name} has ended: {why}" for name, why in self.ended.items())
@@ -184,7 +184,7 @@ class Cluster:
 
     @property
     def is_gated(self) -> bool:
-        return any(GATE in pool.gates for pool in self.pools)
+        return any(HANDOVER_GATE in pool.gates for pool in self.pools)
 
     def states(self) -> Iterator[State]:
         """Yield the state of each application, followed by those of its deployments."""
@@ -220,7 +220,6 @@ class Service:
     retiring  the clusters that were replaced or given up, and are not gone yet
     download  the Job that fetches its weights, named as in Events
     template  all of its spec whose change starts a new cluster
-    deadline  the seconds after which an upgrade without progress has failed
     nodes     the resources of its nodes, as far as they have been read
     """
 
@@ -239,13 +238,13 @@ class Service:
     pods: Sequence[Pod]
     download: str | None = None
     template: object = None
-    deadline: int = DEADLINE_SECONDS
+    progress_deadline_seconds: int = DEADLINE_SECONDS  # an upgrade without progress has failed after this long
     nodes: Mapping[str, Resources] = field(default_factory=dict[str, Resources])
 
     @property
     def attempt(self) -> str:
         """Changes with the spec and with the deadline. A cluster that was given up then gets another chance."""
-        return _attempt(self.generation, self.deadline)
+        return _attempt(self.generation, self.progress_deadline_seconds)
 
     @property
     def ready(self) -> Condition:
@@ -305,9 +304,9 @@ def find_service(server: ApiServer, *, namespace: str, name: str) -> Service | N
     spec = found.get("spec") or {}
     status = found.get("status") or {}
     active, pending = (_in_role(status.get(f"{role}ServiceStatus") or {}, stored) for role in ("active", "pending"))
-    deadline = _deadline_of(found)
+    progress_deadline_seconds = _deadline_of(found)
     if pending and annotations_of(stored.get(pending.name, {})).get(GIVEN_UP_ANNOTATION) == _attempt(
-        found["metadata"]["generation"], deadline
+        found["metadata"]["generation"], progress_deadline_seconds
     ):
         pending = replace(pending, is_hopeless=True)
     current = {cluster.name for cluster in (active, pending) if cluster}
@@ -327,7 +326,7 @@ def find_service(server: ApiServer, *, namespace: str, name: str) -> Service | N
         pods=[pod for pod in read_pods(server, namespace=namespace) if pod.cluster in current or pod.cluster in stored],
         download=annotations_of(found).get(DOWNLOAD_ANNOTATION),
         template=_without_sizes(spec.get("rayClusterConfig")),
-        deadline=deadline,
+        progress_deadline_seconds=progress_deadline_seconds,
     )
 
 
@@ -392,7 +391,7 @@ def parse_pod(pod: Object) -> Pod:
         placement=_placement(spec),
         is_overdue=due is not None and datetime.fromisoformat(due) + OVERDUE_AFTER < datetime.now(UTC),
         takes_calls=labels.get(SERVE_LABEL) == "true",
-        is_gated=GATE in spec.get("schedulingGates", ()),
+        is_gated=HANDOVER_GATE in spec.get("schedulingGates", ()),
         requests=sum((_resources(each.get("resources", {}).get("requests", {})) for each in spec["containers"]), Resources()),
     )
 
@@ -406,8 +405,8 @@ def _deadline_of(service: Object) -> int:
     return int(seconds) if seconds.isdecimal() and int(seconds) else DEADLINE_SECONDS
 
 
-def _attempt(generation: int, deadline: int) -> str:
-    return str(generation) if deadline == DEADLINE_SECONDS else f"{generation}/{deadline}"
+def _attempt(generation: int, progress_deadline_seconds: int) -> str:
+    return str(generation) if progress_deadline_seconds == DEADLINE_SECONDS else f"{generation}/{progress_deadline_seconds}"
 
 
 def _in_role(status: Object, stored: Mapping[str, Object]) -> Cluster | None:

@@ -5,7 +5,7 @@ So the pod template of Ray's head is annotated with a digest (hash) of the varia
 
 A running service may have no such annotation, because a release without digests has created it. Adding the annotation
 would start a new cluster although no value has changed. To avoid that, the digests of the values that we first see
-are recorded on the RayService itself, as its "first digests". While the values match their first digests, the
+are recorded on the RayService itself, as its "baseline digests". While the values match their baseline, the
 template gets no annotation.
 """
 
@@ -20,20 +20,20 @@ from aiprod.kubernetes.cluster.service import Cluster, Service, annotations_of, 
 
 CONFIG_MAP = "ConfigMap"
 ANNOTATIONS = {CONFIG_MAP: "aiprod-variables", "Secret": "aiprod-secrets"}  # the annotation that holds each kind's digest
-FIRST_SUFFIX = "-first"  # "aiprod-variables-first" is the RayService's annotation with the first digest of the ConfigMaps
+BASELINE_SUFFIX = "-first"  # "aiprod-variables-first" is the RayService's annotation with the baseline digest of the ConfigMaps
 DIGESTS_MANAGER = "aiprod-variables"  # our field manager's name in server-side apply
 
 
-def record_first_digests(server: ApiServer, *, namespace: str, name: str, kinds: Iterable[str] = ANNOTATIONS) -> None:
-    """Record the digests of the current values as the first digests, unless the RayService has first digests already.
+def record_baseline_digests(server: ApiServer, *, namespace: str, name: str, kinds: Iterable[str] = ANNOTATIONS) -> None:
+    """Record the digests of the current values as the baseline, unless the RayService has one already.
 
     Call this before changing any values. `name` is the RayService's name, and `kinds` are keys of `ANNOTATIONS`.
     """
     path = ray_path(namespace, "rayservices", name)
     if stored := server.find(path):
         annotations = annotations_of(stored)
-        unrecorded_kinds = [kind for kind in kinds if ANNOTATIONS[kind] + FIRST_SUFFIX not in annotations]
-        current = {ANNOTATIONS[kind] + FIRST_SUFFIX: _digest(server, stored, namespace, kind) for kind in unrecorded_kinds}
+        unrecorded_kinds = [kind for kind in kinds if ANNOTATIONS[kind] + BASELINE_SUFFIX not in annotations]
+        current = {ANNOTATIONS[kind] + BASELINE_SUFFIX: _digest(server, stored, namespace, kind) for kind in unrecorded_kinds}
         digests = {annotation: digest for annotation, digest in current.items() if digest}
         if digests:
             server.patch(path, {"metadata": {"annotations": digests}}, content_type=MERGE_PATCH, fieldManager=DIGESTS_MANAGER)
@@ -121,7 +121,7 @@ class Variables:
 def _expected_digest(stored: Object, kind: str, digest: str | None) -> str | None:
     """Return what the head of a stored RayService gets for values with this digest."""
     annotation = ANNOTATIONS[kind]
-    first = annotations_of(stored).get(annotation + FIRST_SUFFIX)
+    first = annotations_of(stored).get(annotation + BASELINE_SUFFIX)
     if first is None or digest is None:
         return annotations_of(head_template(stored)).get(annotation)
     return None if digest == first else digest

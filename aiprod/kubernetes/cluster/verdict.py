@@ -74,7 +74,7 @@ def judge(service: Service, warnings: Sequence[Event], *, stale: Service | None,
         return Verdict("fails", f"{job} cannot fetch the weights: {cause}; {way_out}", problems)
     if cluster.is_hopeless:  # the supervisor has given it up
         causes = cluster.waited_for or name_obstacles(service, cluster)
-        problem = f"cluster {cluster.name} has got no weights, or has made no progress for {service.deadline} s ({causes})"
+        problem = f"cluster {cluster.name} has got no weights, or has made no progress for {service.progress_deadline_seconds} s ({causes})"
         return Verdict(
             "fails", f"{problem}; if it is only slow, raise the RayService's annotation {DEADLINE_ANNOTATION}; else {way_out}", problems
         )
@@ -109,7 +109,7 @@ def _refusal(service: Service, warnings: Sequence[Event], *, stale: Service | No
 def _obstacles(service: Service, cluster: Cluster) -> Iterator[str]:
     # It is given no GPU before its API runs, so that comes first.
     yield from (str(state) for state in cluster.states() if state.deployment in (INGRESS, DISPATCHER) and state.status != "HEALTHY")
-    waiting = [pod for pod in service.pods_in(cluster) if not (pod.is_ending or pod.is_gated) and (pod.problem or not pod.has_started)]
+    waiting = [pod for pod in service.pods_in(cluster) if not (pod.is_terminating or pod.is_gated) and (pod.problem or not pod.has_started)]
     for pod in waiting:
         problem = pod.problem or f"has not started on node {pod.node}"
         yield f"a pod of {pod.pool} {problem}"
@@ -154,7 +154,7 @@ def _problems(service: Service, companions: Companions, warnings: Sequence[Event
     if (cluster := service.pending or service.active) and not cluster.has_failed:
         yield from _failures(cluster)
     # Kubernetes keeps a warning for an hour. It counts while its object has not come right.
-    unsettled = {*amiss, *(f"pod/{pod.name}" for pod in service.pods if not (pod.has_started or pod.is_ending))}
+    unsettled = {*amiss, *(f"pod/{pod.name}" for pod in service.pods if not (pod.has_started or pod.is_terminating))}
     if not is_done:
         unsettled |= {f"rayservice/{service.name}", *(f"raycluster/{each.name}" for each in service.clusters.values())}
     latest = {each.subject: each for each in warnings if each.subject in unsettled and not _is_routine(each)}

@@ -49,7 +49,7 @@ class Demand:
     """The resources that a deployment needs to start, and the worker groups that its selector matches."""
 
     name: str  # the deployment's name in messages
-    per_node: float  # max replicas on one Ray node, which is a pod; infinite if there is no limit
+    max_replicas_per_pod: float  # max replicas on one Ray node, which is a pod; infinite if there is no limit
     needs: Mapping[str, float]  # the resources of one replica
     replicas: int  # how many replicas it starts with
     selector: Mapping[str, str]
@@ -57,8 +57,8 @@ class Demand:
 
     def capacity_in(self, group: WorkerGroup) -> float:
         """Return how many of this deployment's replicas a group could hold if it ran nothing else."""
-        # Collect the limits on the replicas per pod: `per_node`, and one for each resource. EPSILON absorbs rounding errors.
-        counts = [self.per_node]
+        # Collect the limits on the replicas per pod: `max_replicas_per_pod`, and one for each resource. EPSILON absorbs rounding errors.
+        counts = [self.max_replicas_per_pod]
         for name, amount in self.needs.items():
             if name not in group.resources:
                 continue
@@ -135,7 +135,7 @@ def _demands(config: ServeConfig, groups: Sequence[WorkerGroup]) -> Iterator[Dem
         amounts = {name: deployment.needs.get(name) for name in RESOURCE_NOUNS}
         yield Demand(
             name=deployment.qualified_name,
-            per_node=deployment.max_replicas_per_node or math.inf,
+            max_replicas_per_pod=deployment.max_replicas_per_node or math.inf,
             needs={name: amount for name, amount in amounts.items() if amount},
             replicas=deployment.first_replicas,
             selector=deployment.label_selector,

@@ -15,13 +15,13 @@ from aiprod.capacity.layouts.report import lines_of
 from aiprod.capacity.pools import POOL_LABEL, Cache, Pool, Pools, StartCache
 from aiprod.kubernetes.overlay.pods import API_LABEL, CACHE_CLAIM, MODELS_MOUNT, PART_OF, Object
 from aiprod.kubernetes.overlay.renderer import (
-    BUDGETS,
-    CONFIG,
-    KUSTOMIZATION,
-    POOLS,
-    SERVICE,
-    SHIPPED,
-    WEIGHTS,
+    CONFIG_FILE,
+    DISRUPTION_BUDGETS_FILE,
+    KUSTOMIZATION_FILE,
+    POOLS_FILE,
+    SERVICE_FILE,
+    SHIPPED_FOLDER,
+    WEIGHTS_FILE,
     dump,
     manifest,
 )
@@ -43,8 +43,8 @@ DEFAULT_MAX_CONNECTIONS = 100  # PostgreSQL's default `max_connections`
 DRAIN_SECONDS = 300
 MODELS_CLAIM = "aiprod-models"  # the PersistentVolumeClaim in k8s/components/models
 STORES_CLAIMS = ("postgresql", "redis", "s3")  # the PersistentVolumeClaims in k8s/components/stores
-ENVIRONMENT = "environment.yaml"  # the overlay's file with the pods' environment variables
-EGRESS = "egress.yaml"  # the overlay's file with the NetworkPolicies that let pods reach the stores, such as PostgreSQL
+ENVIRONMENT_FILE = "environment.yaml"  # the overlay's file with the pods' environment variables
+EGRESS_FILE = "egress.yaml"  # the overlay's file with the NetworkPolicies that let pods reach the stores, such as PostgreSQL
 SPARE_GB = 20  # extra space in the weights cache for later additions: LoRAs, or a moderator's classifier
 # A function that Serve's gRPC proxy calls at its start. Once the Kubernetes Service has stopped routing to the pod,
 # the hook stops the pod's gRPC server, so that clients reconnect to another pod.
@@ -96,7 +96,7 @@ def api_warnings(layout: Layout, given: Pools) -> Iterator[str]:
 def claimed_gigabytes(overlay: Path) -> int:
     """Return the size of an existing overlay's cache, or 0 if it has none or cannot be read."""
     try:
-        cache = read_model(overlay / POOLS, Pools).cache
+        cache = read_model(overlay / POOLS_FILE, Pools).cache
     except InvalidRequestError:
         return 0
     return cache.gigabytes if cache else 0
@@ -115,12 +115,12 @@ def overlay_files(choice: LayoutChoice, site: Site, given: Pools, *, claimed: in
     plan = "".join(f"# {line}\n" for line in lines_of(choice))
     edit = "# Planned by `aiprod k8s init`. After a change, run `aiprod k8s render` on this folder.\n"
     files = {
-        CONFIG: f"{edit}#\n{plan}\n{_compact(_serve_config(choice.layout, site, api_pool))}",
-        POOLS: edit + _compact(written),
-        ENVIRONMENT: "# Variables for all pods, and the address of Redis or the class of the trial stores.\n" + dump(_patches(site)),
+        CONFIG_FILE: f"{edit}#\n{plan}\n{_compact(_serve_config(choice.layout, site, api_pool))}",
+        POOLS_FILE: edit + _compact(written),
+        ENVIRONMENT_FILE: "# Variables for all pods, and the address of Redis or the class of the trial stores.\n" + dump(_patches(site)),
     }
     if policies := list(_egress(site)):
-        files[EGRESS] = "# Pods may reach the ports of your stores.\n" + dump(policies)
+        files[EGRESS_FILE] = "# Pods may reach the ports of your stores.\n" + dump(policies)
     components = {
         "models": pools.models == MODELS_CLAIM,
         "monitoring": site.monitoring,
@@ -130,12 +130,12 @@ def overlay_files(choice: LayoutChoice, site: Site, given: Pools, *, claimed: in
         "apiVersion": "kustomize.config.k8s.io/v1beta1",
         "kind": "Kustomization",
         "namespace": site.namespace,
-        "resources": [f"{SHIPPED.name}/base", BUDGETS, WEIGHTS, *files.keys() & {EGRESS}],
-        "components": [f"{SHIPPED.name}/components/{name}" for name in components if components[name]],
-        "patches": [{"path": SERVICE}, {"path": ENVIRONMENT}],
+        "resources": [f"{SHIPPED_FOLDER.name}/base", DISRUPTION_BUDGETS_FILE, WEIGHTS_FILE, *files.keys() & {EGRESS_FILE}],
+        "components": [f"{SHIPPED_FOLDER.name}/components/{name}" for name in components if components[name]],
+        "patches": [{"path": SERVICE_FILE}, {"path": ENVIRONMENT_FILE}],
         "images": [site.image_entry],
     }
-    return files | {KUSTOMIZATION: dump([kustomization])}
+    return files | {KUSTOMIZATION_FILE: dump([kustomization])}
 
 
 def _pools(layout: Layout, site: Site, given: Pools, *, claimed: int) -> Pools:

@@ -5,47 +5,47 @@ from typing import Any
 from aiprod.capacity.gpus import BARE_SIZE, SIZE, find_gpu
 
 # The keys of node labels that describe a GPU.
-DISCOVERY = "nvidia.com/gpu.product"  # set by NVIDIA's GPU feature discovery
-MEMORY = "nvidia.com/gpu.memory"  # the GPU's memory in MiB; also set by GPU feature discovery
+PRODUCT_LABEL = "nvidia.com/gpu.product"  # set by NVIDIA's GPU feature discovery
+MEMORY_LABEL = "nvidia.com/gpu.memory"  # the GPU's memory in MiB; also set by GPU feature discovery
 GKE = "cloud.google.com/gke-accelerator"
 KARPENTER = "karpenter.k8s.aws/instance-gpu-name"
 EKS = "eks.amazonaws.com/instance-gpu-name"  # EKS in Auto Mode
-# The label MEMORY shows at least this fraction of a GPU's nominal memory. It can show less than all, since error
+# MEMORY_LABEL shows at least this fraction of a GPU's nominal memory. It can show less than all, since error
 # correction (ECC) takes some memory.
 MIN_REPORTED_FRACTION = 0.9
 
 # For each GPU model, the values that each label may have on a node with that GPU.
 LABELS: dict[str, dict[str, list[str]]] = {
-    "L4": {DISCOVERY: ["NVIDIA-L4"], GKE: ["nvidia-l4"], KARPENTER: ["l4"], EKS: ["l4"]},
-    "RTX 4090": {DISCOVERY: ["NVIDIA-GeForce-RTX-4090"]},
-    "RTX 5090": {DISCOVERY: ["NVIDIA-GeForce-RTX-5090"]},
-    "L40S": {DISCOVERY: ["NVIDIA-L40S"], KARPENTER: ["l40s"], EKS: ["l40s"]},
+    "L4": {PRODUCT_LABEL: ["NVIDIA-L4"], GKE: ["nvidia-l4"], KARPENTER: ["l4"], EKS: ["l4"]},
+    "RTX 4090": {PRODUCT_LABEL: ["NVIDIA-GeForce-RTX-4090"]},
+    "RTX 5090": {PRODUCT_LABEL: ["NVIDIA-GeForce-RTX-5090"]},
+    "L40S": {PRODUCT_LABEL: ["NVIDIA-L40S"], KARPENTER: ["l40s"], EKS: ["l40s"]},
     # The A100 has no KARPENTER or EKS entry, since AWS gives the 40 GB and the 80 GB model the same name.
     "A100": {
-        DISCOVERY: ["NVIDIA-A100-SXM4-80GB", "NVIDIA-A100-80GB-PCIe"],
+        PRODUCT_LABEL: ["NVIDIA-A100-SXM4-80GB", "NVIDIA-A100-80GB-PCIe"],
         GKE: ["nvidia-a100-80gb"],
     },
     "A100 of 40 GB": {
-        DISCOVERY: ["NVIDIA-A100-SXM4-40GB", "NVIDIA-A100-PCIE-40GB"],
+        PRODUCT_LABEL: ["NVIDIA-A100-SXM4-40GB", "NVIDIA-A100-PCIE-40GB"],
         GKE: ["nvidia-tesla-a100"],
     },
     "H100": {
-        DISCOVERY: ["NVIDIA-H100-80GB-HBM3", "NVIDIA-H100-PCIe", "NVIDIA-H100-NVL"],
+        PRODUCT_LABEL: ["NVIDIA-H100-80GB-HBM3", "NVIDIA-H100-PCIe", "NVIDIA-H100-NVL"],
         GKE: ["nvidia-h100-80gb", "nvidia-h100-mega-80gb"],
         KARPENTER: ["h100"],
         EKS: ["h100"],
     },
     "RTX PRO 6000": {
-        DISCOVERY: ["NVIDIA-RTX-PRO-6000-Blackwell-Server-Edition", "NVIDIA-RTX-PRO-6000-Blackwell-Workstation-Edition"],
+        PRODUCT_LABEL: ["NVIDIA-RTX-PRO-6000-Blackwell-Server-Edition", "NVIDIA-RTX-PRO-6000-Blackwell-Workstation-Edition"],
         GKE: ["nvidia-rtx-pro-6000"],
     },
     "H200": {
-        DISCOVERY: ["NVIDIA-H200", "NVIDIA-H200-NVL"],
+        PRODUCT_LABEL: ["NVIDIA-H200", "NVIDIA-H200-NVL"],
         GKE: ["nvidia-h200-141gb"],
         KARPENTER: ["h200"],
         EKS: ["h200"],
     },
-    "B200": {DISCOVERY: ["NVIDIA-B200"], GKE: ["nvidia-b200"], KARPENTER: ["b200"], EKS: ["b200"]},
+    "B200": {PRODUCT_LABEL: ["NVIDIA-B200"], GKE: ["nvidia-b200"], KARPENTER: ["b200"], EKS: ["b200"]},
 }
 
 
@@ -61,6 +61,6 @@ def node_affinity(accelerator: str) -> dict[str, Any]:
         choices = [{"key": key, "operator": "In", "values": labels[key]} for key in labels]
     else:
         min_mebibytes = int(gpu.nominal_gb * 1e9 * MIN_REPORTED_FRACTION / 2**20)
-        choices = [{"key": MEMORY, "operator": "Gt", "values": [str(min_mebibytes)]}]
+        choices = [{"key": MEMORY_LABEL, "operator": "Gt", "values": [str(min_mebibytes)]}]
     terms = {"nodeSelectorTerms": [{"matchExpressions": [choice]} for choice in choices]}
     return {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}}

@@ -43,7 +43,7 @@ Object = dict[str, Any]  # a Kubernetes object, or a part of one, as parsed YAML
 
 
 @dataclass(frozen=True)
-class Pods:
+class PodSpecs:
     """Builds the pod specs of an overlay. `template` is the content of worker.yaml."""
 
     template: Object

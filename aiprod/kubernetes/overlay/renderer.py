@@ -24,7 +24,7 @@ import yaml
 
 from aiprod.capacity.pools import POOL_LABEL, Pools
 from aiprod.kubernetes.overlay.config_check import check_on_pools
-from aiprod.kubernetes.overlay.pods import CACHE_CLAIM, DOWNLOAD_ANNOTATION, PART_OF, SUPERVISOR, Object, Pods
+from aiprod.kubernetes.overlay.pods import CACHE_CLAIM, DOWNLOAD_ANNOTATION, PART_OF, SUPERVISOR, Object, PodSpecs
 from aiprod_components.errors import ConfigError, InvalidRequestError
 from aiprod_components.files.config_files import FAST_LOADER, read_yaml
 from aiprod_components.files.presence import exists, is_file
@@ -33,25 +33,25 @@ from aiprod_components.files.user_files import write_file
 from aiprod_components.files.written_values import read_model
 from deployments.config.serve_config import load_config
 
-SHIPPED = Path(__file__).parent / "shipped"  # in a checkout, it holds symlinks to the folders of k8s/
+SHIPPED_FOLDER = Path(__file__).parent / "shipped"  # in a checkout, it holds symlinks to the folders of k8s/
 # The names of an overlay's files.
-CONFIG = "serve_config.yaml"
-POOLS = "pools.yaml"
-KUSTOMIZATION = "kustomization.yaml"
-SERVICE = "rayservice.yaml"
-BUDGETS = "disruption.yaml"
-WEIGHTS = "weights.yaml"
+CONFIG_FILE = "serve_config.yaml"
+POOLS_FILE = "pools.yaml"
+KUSTOMIZATION_FILE = "kustomization.yaml"
+SERVICE_FILE = "rayservice.yaml"
+DISRUPTION_BUDGETS_FILE = "disruption.yaml"
+WEIGHTS_FILE = "weights.yaml"
 # Each generated file begins with GENERATED_HEADER. ANY_GENERATED_HEADER also matches the header that earlier releases wrote.
 GENERATED_HEADER = "# Written by `aiprod k8s render`. Change serve_config.yaml or pools.yaml, or add a patch.\n"
 ANY_GENERATED_HEADER = re.compile(r"^# Written by `(aiprod k8s render|python -m k8s\.render)`", re.MULTILINE)
-CHECKSUM = "# Checksum: "  # begins the second line of a generated file; the checksum reveals edits by hand
+CHECKSUM_PREFIX = "# Checksum: "  # begins the second line of a generated file; the checksum reveals edits by hand
 POOL_NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")  # a DNS label
 # Matches the strings that must be quoted in YAML. Kubernetes parses more strings as numbers, dates or booleans than PyYAML does,
 # such as 12e4567, 0X1f, 0o17, 1_0e3, 2027-1-2 and y. To be safe, this matches any string that consists only of such characters.
 NEEDS_QUOTES = re.compile(r"[-+.\d][-+.,:_ \da-fotxz]*|[-+]?\.(inf|nan)|[yn]", re.IGNORECASE)
 # The name of an annotation on the head's pod template. It holds a hash of the Serve config without IN_PLACE_OPTIONS (below).
 # So changing any other option changes the template, and KubeRay starts a new cluster.
-CONFIG_DIGEST = "aiprod-config"
+CONFIG_DIGEST_ANNOTATION = "aiprod-config"
 # Options of a deployment that Serve changes without replacing its replicas.
 IN_PLACE_OPTIONS = (
     *("num_replicas", "autoscaling_config", "user_config", "max_ongoing_requests", "max_queued_requests"),
@@ -69,10 +69,10 @@ def render(overlay: Path, *, warn: Callable[[str], None], force: bool = False) -
     """
     pods = _read_pods(overlay)
     groups = [pods.worker_group(pool) for pool in pods.pools.pools]
-    check_on_pools(overlay / CONFIG, groups, warn=warn)
+    check_on_pools(overlay / CONFIG_FILE, groups, warn=warn)
     stale = stale_files(overlay)
     if not force and (edited := ", ".join(name for name in stale if _is_edited(overlay / name))):
-        way_out = f"move your changes into a patch that {KUSTOMIZATION} lists, then delete the file"
+        way_out = f"move your changes into a patch that {KUSTOMIZATION_FILE} lists, then delete the file"
         raise InvalidRequestError(f"{overlay} has changes in {edited}, which rendering would replace; {way_out}", field="overlay")
     write_files(overlay, stale)
     return list(stale)
@@ -91,9 +91,9 @@ def check_files(files: Mapping[str, str]) -> None:
 
 def refuse_stale(folder: Path) -> None:
     """Raise ConfigError if an overlay, or one that it builds on, has not been rendered."""
-    if not is_file(folder / KUSTOMIZATION):
+    if not is_file(folder / KUSTOMIZATION_FILE):
         return
-    if is_file(folder / POOLS) and is_file(folder / CONFIG):
+    if is_file(folder / POOLS_FILE) and is_file(folder / CONFIG_FILE):
         if stale := ", ".join(stale_files(folder)):
             way_out = f"run `aiprod k8s render {shlex.quote(str(folder))}`"
             raise ConfigError(f"{folder} has stale files ({stale}); {way_out}", field="source")
@@ -111,21 +111,21 @@ def rendered(overlay: Path) -> dict[str, str]:
     """Return the texts of the written files by name."""
     pods = _read_pods(overlay)
     parts = _parts(overlay)
-    service = _service(pods, read_text(overlay / CONFIG))
-    files = {BUDGETS: dump(_budgets(pods.pools))}
-    if WEIGHTS in parts:
-        weights = list(_weights(pods, images=_read(overlay / KUSTOMIZATION).get("images")))
-        files[WEIGHTS] = dump(weights)
+    service = _service(pods, read_text(overlay / CONFIG_FILE))
+    files = {DISRUPTION_BUDGETS_FILE: dump(_budgets(pods.pools))}
+    if WEIGHTS_FILE in parts:
+        weights = list(_weights(pods, images=_read(overlay / KUSTOMIZATION_FILE).get("images")))
+        files[WEIGHTS_FILE] = dump(weights)
         jobs = (f"job/{each['metadata']['name']}" for each in weights if each["kind"] == "Job")
         service["metadata"]["annotations"] = {DOWNLOAD_ANNOTATION: next(jobs, "none")}
     elif pods.pools.cache:
-        way_out = f"add {WEIGHTS} to the resources of {KUSTOMIZATION}"
-        raise ConfigError(f"{overlay / POOLS} has a cache; {way_out}", field="cache")
-    files[SERVICE] = dump([service, *_supervisor(pods)])
-    for folder in (SHIPPED / "base", *(SHIPPED / "components").iterdir()):
-        if (part := folder.relative_to(SHIPPED.parent).as_posix()) in parts:
+        way_out = f"add {WEIGHTS_FILE} to the resources of {KUSTOMIZATION_FILE}"
+        raise ConfigError(f"{overlay / POOLS_FILE} has a cache; {way_out}", field="cache")
+    files[SERVICE_FILE] = dump([service, *_supervisor(pods)])
+    for folder in (SHIPPED_FOLDER / "base", *(SHIPPED_FOLDER / "components").iterdir()):
+        if (part := folder.relative_to(SHIPPED_FOLDER.parent).as_posix()) in parts:
             files |= {f"{part}/{file.name}": read_text(file) for file in folder.glob("*.yaml")}
-    return {name: f"{GENERATED_HEADER}{CHECKSUM}{_checksum(files[name])}\n{files[name]}" for name in sorted(files)}
+    return {name: f"{GENERATED_HEADER}{CHECKSUM_PREFIX}{_checksum(files[name])}\n{files[name]}" for name in sorted(files)}
 
 
 def write_files(folder: Path, files: Mapping[str, str]) -> None:
@@ -155,34 +155,34 @@ def _read(path: Path) -> Object:
 
 def _parts(folder: Path) -> list[str]:
     """Return the files and folders that a kustomization includes."""
-    content = _read(folder / KUSTOMIZATION)
+    content = _read(folder / KUSTOMIZATION_FILE)
     parts: list[str] = []
     for key in ("resources", "components"):
         listed = content.get(key) or []
         if not isinstance(listed, list):
-            problem = f"{folder / KUSTOMIZATION}: {key} is {listed!r}"
+            problem = f"{folder / KUSTOMIZATION_FILE}: {key} is {listed!r}"
             raise ConfigError(f"{problem}; write a list of paths", field=key)
         parts += [Path(str(part)).as_posix() for part in listed]
     return parts
 
 
-def _read_pods(overlay: Path) -> Pods:
-    pools = read_model(overlay / POOLS, Pools)
+def _read_pods(overlay: Path) -> PodSpecs:
+    pools = read_model(overlay / POOLS_FILE, Pools)
     for pool in pools.pools:
-        at = f"{overlay / POOLS}: pool {pool.name!r}"
+        at = f"{overlay / POOLS_FILE}: pool {pool.name!r}"
         if not POOL_NAME.fullmatch(pool.name) or pool.name == "head":
             way_out = "take small letters, digits and dashes, and not `head`"
             raise ConfigError(f"{at} cannot name a worker group; {way_out}", field="name")
         if pool.cpus is None or pool.memory is None:
             way_out = "set both, as in cpus: 8, memory: 64Gi"
             raise ConfigError(f"{at} lacks cpus or memory for its pods; {way_out}", field="pools")
-    return Pods(_read_template(overlay), pools, load_config(overlay / CONFIG, in_cluster=True))
+    return PodSpecs(_read_template(overlay), pools, load_config(overlay / CONFIG_FILE, in_cluster=True))
 
 
 def _read_template(overlay: Path) -> Object:
     """Read the overlay's own worker.yaml, else that of its base."""
-    bases = [overlay / part for part in _parts(overlay) if not part.startswith(f"{SHIPPED.name}/")]
-    places = [folder / "worker.yaml" for folder in (overlay, *bases, SHIPPED / "base")]
+    bases = [overlay / part for part in _parts(overlay) if not part.startswith(f"{SHIPPED_FOLDER.name}/")]
+    places = [folder / "worker.yaml" for folder in (overlay, *bases, SHIPPED_FOLDER / "base")]
     path = next(filter(is_file, places))
     match template := _read(path):
         case {
@@ -203,10 +203,10 @@ def _checksum(text: str) -> str:
 def _is_edited(path: Path) -> bool:
     """Return whether a file is not as rendering wrote it. Releases before 0.5.0 wrote the first line, and no checksum."""
     text = path.read_text(encoding="utf-8", errors="replace") if exists(path) else ""
-    if not text.strip() or (CHECKSUM not in text and ANY_GENERATED_HEADER.search(text)):
+    if not text.strip() or (CHECKSUM_PREFIX not in text and ANY_GENERATED_HEADER.search(text)):
         return False
     try:
-        return CHECKSUM + _checksum(text) not in text
+        return CHECKSUM_PREFIX + _checksum(text) not in text
     except yaml.YAMLError, TypeError:  # keys that are no texts cannot be sorted
         return True
 
@@ -220,11 +220,11 @@ def _says(path: Path, text: str) -> bool:
     return written == list(yaml.load_all(text, FAST_LOADER))
 
 
-def _service(pods: Pods, config: str) -> Object:
+def _service(pods: PodSpecs, config: str) -> Object:
     cluster: Object = {"workerGroupSpecs": [pods.worker_group(pool) for pool in pods.pools.pools]}
-    head: Object = {"metadata": {"annotations": {CONFIG_DIGEST: _digest_of_replicas(pods.config.content)}}}
+    head: Object = {"metadata": {"annotations": {CONFIG_DIGEST_ANNOTATION: _digest_of_replicas(pods.config.content)}}}
     if pods.pools.cache:
-        base = _read(SHIPPED / "base" / SERVICE)["spec"]["rayClusterConfig"]["headGroupSpec"]
+        base = _read(SHIPPED_FOLDER / "base" / SERVICE_FILE)["spec"]["rayClusterConfig"]["headGroupSpec"]
         head |= pods.head_patch(base["template"])
     cluster["headGroupSpec"] = {"template": head}
     spec = {"serveConfigV2": config, "rayClusterConfig": cluster}
@@ -245,7 +245,7 @@ def _digest_of_replicas(config: Mapping[str, Any]) -> str:
     return hashlib.sha256(text.encode()).hexdigest()[:16]
 
 
-def _supervisor(pods: Pods) -> Iterator[Object]:
+def _supervisor(pods: PodSpecs) -> Iterator[Object]:
     """Let the supervisor pull the image as workers do."""
     if secrets := pods.template["spec"].get("imagePullSecrets"):
         yield manifest("apps/v1", "Deployment", SUPERVISOR, spec={"template": {"spec": {"imagePullSecrets": secrets}}})
@@ -259,7 +259,7 @@ def _budgets(pools: Pools) -> Iterator[Object]:
         yield manifest("policy/v1", "PodDisruptionBudget", f"aiprod-{name}", spec=spec)
 
 
-def _weights(pods: Pods, *, images: object) -> Iterator[Object]:
+def _weights(pods: PodSpecs, *, images: object) -> Iterator[Object]:
     cache = pods.pools.cache
     if cache is None:
         return

@@ -10,8 +10,8 @@ from aiprod.kubernetes.cluster.replicas import Replica
 from aiprod.kubernetes.cluster.service import (
     CAUSE_ANNOTATION,
     DRAINED_ANNOTATION,
-    GATE,
     GIVEN_UP_ANNOTATION,
+    HANDOVER_GATE,
     LOST_ANNOTATION,
     RECOVERING,
     SERVE_LABEL,
@@ -82,7 +82,7 @@ def hasten_shutdown(server: ApiServer, service: Service, cluster: Cluster, repli
     """Run DRAIN_NODE_COMMAND in each terminating GPU pod, so that its replicas finish their calls and take no more."""
     working = {replica.address for replica in replicas if replica.state != "STOPPING"}
     for pod in service.pods_in(cluster):
-        if pod.holds_gpus and pod.is_ending and pod.has_started and pod.address in working:
+        if pod.holds_gpus and pod.is_terminating and pod.has_started and pod.address in working:
             run_in_pod(server, service, pod, ["sh", "-c", DRAIN_NODE_COMMAND])
 
 
@@ -160,9 +160,9 @@ def pod_path(service: Service, pod: Pod) -> str:
 def _set_gates(server: ApiServer, service: Service, cluster: Cluster, pools: Collection[str], *, is_closed: bool) -> None:
     patch: list[Object] = []
     for index, pool in enumerate(cluster.pools):
-        if pool.name in pools and (GATE in pool.gates) != is_closed:
+        if pool.name in pools and (HANDOVER_GATE in pool.gates) != is_closed:
             group = f"/spec/workerGroupSpecs/{index}"
-            gates = [each for each in pool.gates if each != GATE] + [GATE] * is_closed
+            gates = [each for each in pool.gates if each != HANDOVER_GATE] + [HANDOVER_GATE] * is_closed
             patch.append({"op": "test", "path": f"{group}/groupName", "value": pool.name})
             patch.append({"op": "add", "path": f"{group}/template/spec/schedulingGates", "value": gates})
     if patch:

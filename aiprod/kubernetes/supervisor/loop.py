@@ -8,8 +8,8 @@ The loop runs at every change, and every few seconds during an upgrade. Each rou
 2. Start a new cluster when the pods' environment variables change. The existing clusters keep their old values.
 3. Abort an upgrade if the active cluster already runs the same spec. This happens when a user rolls back.
    Also abort an upgrade if the pending cluster's head is broken and keeps KubeRay from seeing a newer spec.
-4. Choose the *favoured* cluster. This is the pending cluster if its API runs and it has not failed, and otherwise the
-   active cluster. Move GPUs from the other clusters to the favoured cluster as it needs them. Remove *retiring*
+4. Choose the cluster that *receives* GPUs. This is the pending cluster if its API runs and it has not failed, and otherwise the
+   active cluster. Move GPUs from the other clusters to the receiving cluster as it needs them. Remove *retiring*
    clusters, which are the clusters that were replaced or given up.
 5. Replace an active cluster that has lost Ray's state.
 
@@ -26,7 +26,7 @@ from aiprod.kubernetes.cluster.api_server import ApiServer, KubernetesError
 from aiprod.kubernetes.cluster.companions import read_companions
 from aiprod.kubernetes.cluster.replicas import read_replicas
 from aiprod.kubernetes.cluster.service import HEAD, Cluster, Pod, Resources, Service, find_service, read_node
-from aiprod.kubernetes.cluster.variables import CONFIG_MAP, Variables, record_first_digests
+from aiprod.kubernetes.cluster.variables import CONFIG_MAP, Variables, record_baseline_digests
 from aiprod.kubernetes.supervisor import clusters
 from aiprod.kubernetes.supervisor.gpu_transfer import ConditionTimer, GPUTransfer
 from aiprod.kubernetes.supervisor.handover import has_proven_itself
@@ -59,9 +59,9 @@ class Supervisor:
         self._nodes: dict[str, Resources | None] = {}  # caches each node's resources; None if they cannot be read
         self._is_downloading = False  # whether weights are being downloaded
         self.is_idle = False  # whether the loop has nothing to do until a Kubernetes object changes
-        self._favoured_pending: str | None = None  # the pending cluster's name, if it is favoured
-        # The transfers of GPUs to the favoured cluster, one for each other cluster.
-        # The key is (the other cluster's name, the favoured cluster's name, whether the other cluster is retiring).
+        self._receiving_pending: str | None = None  # the pending cluster's name, if it receives GPUs
+        # The transfers of GPUs to the receiving cluster, one for each other cluster.
+        # The key is (the other cluster's name, the receiving cluster's name, whether the other cluster is retiring).
         self._transfers: dict[tuple[str, str, bool], GPUTransfer] = {}
 
     def run(self, *, on_round: Callable[[], None]) -> NoReturn:
@@ -99,24 +99,24 @@ class Supervisor:
             if clusters.give_up_pending(self._server, service, pending):
                 self._say(f"cluster {pending.name} is given up: it keeps KubeRay from taking up a later change")
             return
-        favoured = pending if pending and (active is None or self._is_promising(service, pending)) else active
-        if favoured is None:
+        receiving = pending if pending and (active is None or self._is_promising(service, pending)) else active
+        if receiving is None:
             return
-        with self._logging_errors(f"cluster {favoured.name}"):
-            self._favour(service, favoured)
-        others = [each for each in (*service.retiring, *service.clusters.values()) if each is not favoured and not each.is_deleted]
+        with self._logging_errors(f"cluster {receiving.name}"):
+            self._prepare_to_receive(service, receiving)
+        others = [each for each in (*service.retiring, *service.clusters.values()) if each is not receiving and not each.is_deleted]
         with self._logging_errors("nodes"):
             service = replace(service, nodes=self._read_nodes(service, others))
         earlier = self._transfers
         self._transfers = {}
         for cluster in others:
-            situation = (cluster.name, favoured.name, cluster in service.retiring)
+            situation = (cluster.name, receiving.name, cluster in service.retiring)
             self._transfers[situation] = earlier.get(situation) or GPUTransfer(self._server, say=self._say)
             with self._logging_errors(f"cluster {cluster.name}"):
-                self._transfers[situation].step(service, cluster, favoured, is_downloading=self._is_downloading)
+                self._transfers[situation].step(service, cluster, receiving, is_downloading=self._is_downloading)
 
     def _repair_pod(self, service: Service, pod: Pod) -> None:
-        if pod.is_ending:
+        if pod.is_terminating:
             if not (pod.has_started or pod.is_overdue):
                 clusters.end_pod(self._server, service, pod, has_jobs=False)
         elif pod.pool == HEAD:
@@ -128,7 +128,7 @@ class Supervisor:
             clusters.stop_routing_to(self._server, service, pod)
 
     def _follow_variables(self, service: Service) -> None:
-        record_first_digests(self._server, namespace=service.namespace, name=service.name, kinds=[CONFIG_MAP])  # it may not read Secrets
+        record_baseline_digests(self._server, namespace=service.namespace, name=service.name, kinds=[CONFIG_MAP])  # it may not read Secrets
         variables = Variables(self._server, service)
         self.is_idle &= not variables.is_changed
         if self._changed_variables_timer.seconds(variables.is_changed) >= APPLY_SECONDS:
@@ -155,17 +155,17 @@ class Supervisor:
     def _is_promising(self, service: Service, pending: Cluster) -> bool:
         """Return whether a pending cluster deserves GPUs. It keeps them while its head is away, and KubeRay tells nothing of it."""
         if pending.has_failed:
-            self._favoured_pending = None
-        elif self._favoured_pending != pending.name:
+            self._receiving_pending = None
+        elif self._receiving_pending != pending.name:
             companions = read_companions(self._server, namespace=service.namespace, download=service.download or "")
             self._is_downloading = companions.is_downloading
             if has_proven_itself(pending, service.pods_in(pending)):
                 if companions.failed_jobs:  # Kubernetes deletes the Job after an hour
                     clusters.mark_given_up(self._server, service, pending)
-                self._favoured_pending = None if companions.downloads or companions.failed_jobs else pending.name
-        return self._favoured_pending == pending.name
+                self._receiving_pending = None if companions.downloads or companions.failed_jobs else pending.name
+        return self._receiving_pending == pending.name
 
-    def _favour(self, service: Service, cluster: Cluster) -> None:
+    def _prepare_to_receive(self, service: Service, cluster: Cluster) -> None:
         """Let a cluster take GPUs and jobs again."""
         clusters.open_gates(self._server, service, cluster)
         if cluster.is_drained:

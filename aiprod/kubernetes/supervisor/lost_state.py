@@ -37,18 +37,18 @@ class StateWatch:
         self._state: HeadState | None = None  # the result of the last check; None without a ready head
         self._since_check = ConditionTimer()  # the time since the last check
         self._down_timer = ConditionTimer()  # how long Serve has been down
-        self._forgotten_timer = ConditionTimer()  # how long Redis has lacked Ray's records
+        self._records_lost_timer = ConditionTimer()  # how long Redis has lacked Ray's records
         self._since_replacement: ConditionTimer | None = None  # the time since the last replacement was requested
 
     @property
     def is_in_doubt(self) -> bool:
-        """Whether the last check found that Redis has lost Ray's records (FORGOTTEN), or that Serve is down."""
-        return self._state in (HeadState.FORGOTTEN, HeadState.DOWN)
+        """Whether the last check found that Redis has lost Ray's records, or that Serve is down."""
+        return self._state in (HeadState.RECORDS_LOST, HeadState.DOWN)
 
     def step(self, service: Service, active: Cluster) -> None:
         """Check the head when that is due, and replace the cluster if its state is lost. Raises KubernetesError."""
         heads = [pod for pod in service.pods_in(active) if pod.pool == HEAD]
-        if any(pod.is_ready and not pod.is_ending for pod in heads):
+        if any(pod.is_ready and not pod.is_terminating for pod in heads):
             self._ask(service, active)
         else:
             self._state = None
@@ -58,10 +58,10 @@ class StateWatch:
         # Serve counts as down only while KubeRay, too, reports no applications for the cluster.
         is_down = self._down_timer.seconds(self._state is HeadState.DOWN and not active.applications) >= LOST_SECONDS
         # Wait until a second check has confirmed that Redis lacks Ray's records.
-        is_forgotten = self._forgotten_timer.seconds(self._state is HeadState.FORGOTTEN) > RECHECK_SECONDS
+        are_records_lost = self._records_lost_timer.seconds(self._state is HeadState.RECORDS_LOST) > RECHECK_SECONDS
 
         # A cluster that was marked as lost has recovered: in both of these states, its applications run.
-        if active.is_lost and self._state in (HeadState.WHOLE, HeadState.FORGOTTEN):
+        if active.is_lost and self._state in (HeadState.INTACT, HeadState.RECORDS_LOST):
             clusters.mark_lost(self._server, service, active, is_lost=False)
             self._say(f"cluster {active.name} has its applications again")
         elif (is_down or is_stranded) and not active.is_lost:
@@ -69,7 +69,7 @@ class StateWatch:
             self._say(f"cluster {active.name} has lost " + ("the node of its head" if is_stranded else "Ray's state"))
         elif active.is_lost and (service.pending is None or service.pending.has_failed):
             self._replace(service, f"cluster {active.name} is replaced")
-        elif is_forgotten and service.pending is None:
+        elif are_records_lost and service.pending is None:
             self._replace(service, f"cluster {active.name} is replaced while it serves: Redis has lost its data")
 
     def _ask(self, service: Service, active: Cluster) -> None:

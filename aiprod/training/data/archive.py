@@ -88,18 +88,18 @@ def split_videos(
     films: Sequence[Path],
     output: Path,
     *,
-    below: Path,
+    source_root: Path,
     longest: float,
     side: int,
     watch: Callable[[float], None],
     workers: MapShards | None = None,
 ) -> Generator[SplitResult]:
-    """Divide films on all cores, or by `workers`, and yield each. Their subfolders `below` a folder are repeated in the output.
+    """Divide films on all cores, or by `workers`, and yield each. Their subfolders below `source_root` are repeated in the output.
 
     `watch` is told the seconds of film that were read here. Raises InvalidRequestError before it would overwrite or mix clips.
     """
     records = _Records(output, longest=longest, side=side)
-    plans = [records.plan(film, film.relative_to(below).with_suffix("")) for film in films]
+    plans = [records.plan(film, film.relative_to(source_root).with_suffix("")) for film in films]
     yield from (plan for plan in plans if isinstance(plan, SplitResult))
     orders = [plan for plan in plans if isinstance(plan, _SplitTask)]
     if workers is None:

@@ -79,9 +79,9 @@ THINK_START, THINK_END = "<think>", "</think>"  # the tags around a model's reas
 
 
 class Captioner(Protocol):
-    """Describes a clip from some of its frames, or responds to text alone. `at_once` is the max number of concurrent calls."""
+    """Describes a clip from some of its frames, or responds to text alone."""
 
-    at_once: int
+    max_concurrent_calls: int
 
     def describe(self, images: Sequence[Image.Image], instruction: str) -> str: ...
 
@@ -152,7 +152,7 @@ def write_caption_files(
 
     with (
         prefetching(lambda target: sample_frames(target[0].video), targets, threads=usable_cores()) as decoded,
-        prefetching(write, decoded, threads=captioner.at_once) as coming,
+        prefetching(write, decoded, threads=captioner.max_concurrent_calls) as coming,
     ):
         for done, (_, written) in enumerate(coming, 1):
             written.result()
@@ -221,7 +221,7 @@ def _load_processor(folder: Path, **options: Any) -> Any:
 class LocalCaptioner:
     """Runs a vision-language model from a `transformers` folder. Code in the folder is never executed."""
 
-    at_once = 1
+    max_concurrent_calls = 1
 
     def __init__(self, folder: Path, *, device: torch.device) -> None:
         from transformers import AutoModelForImageTextToText

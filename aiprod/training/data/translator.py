@@ -62,7 +62,7 @@ def translate_captions(rows: Sequence[Row], captioner: Captioner, *, wanted: Seq
             except (AiprodError, OSError) as error:
                 errors[row.name] = printable_name(str(error))
 
-    with prefetching(translate, rows, threads=captioner.at_once) as coming:
+    with prefetching(translate, rows, threads=captioner.max_concurrent_calls) as coming:
         for done, (_, translated) in enumerate(coming, 1):
             translated.result()
             watch(done)

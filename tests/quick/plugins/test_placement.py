@@ -109,14 +109,14 @@ def overlay(tmp_path):
 
 def test_every_worker_mounts_the_volume_with_a_plugins_files(overlay):
     renderer.render(overlay, warn=pytest.fail)
-    service = next(yaml.safe_load_all((overlay / renderer.SERVICE).read_text()))
+    service = next(yaml.safe_load_all((overlay / renderer.SERVICE_FILE).read_text()))
     groups = service["spec"]["rayClusterConfig"]["workerGroupSpecs"]
     mounts = [[mount["mountPath"] for mount in group["template"]["spec"]["containers"][0]["volumeMounts"]] for group in groups]
     assert [("/models" in paths) for paths in mounts] == [True, True]
 
 
 def edit(overlay, old, new):
-    (overlay / renderer.CONFIG).write_text((overlay / renderer.CONFIG).read_text().replace(old, new))
+    (overlay / renderer.CONFIG_FILE).write_text((overlay / renderer.CONFIG_FILE).read_text().replace(old, new))
 
 
 def test_an_overlay_renders_with_a_warning_where_its_plugin_is_not_installed(overlay):

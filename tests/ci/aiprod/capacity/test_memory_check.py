@@ -14,11 +14,11 @@ from aiprod.capacity.memory import host_memory
 from aiprod.capacity.memory.gpu_loads import find_refusals, find_warnings
 from aiprod.capacity.memory.placed_stages import (
     PlacedStage,
-    certain_groups,
+    certainly_colocated,
+    colocated_on_ranks,
     find_placed_stages,
-    likely_groups,
+    likely_colocated,
     ram_of,
-    rank_groups,
     weight_bytes,
 )
 from aiprod.cli.serving import generated_config
@@ -115,13 +115,13 @@ def test_replicas_on_one_gpu_are_added_up():
 
 
 def test_stages_that_name_a_gpu_share_it_with_one_replica_each():
-    fullest = max(likely_groups(find_placed_stages(ServeConfig(config_for(3)), [MINIATURE])), key=len)
+    fullest = max(likely_colocated(find_placed_stages(ServeConfig(config_for(3)), [MINIATURE])), key=len)
     assert {"denoiser", "refiner"} < {each.stage for each in fullest} and {each.replicas for each in fullest} == {1}
 
 
 def test_fractions_of_a_gpu_share_one_of_several_gpus():
     placed = find_placed_stages(ServeConfig(config_for()), [MINIATURE])
-    shared, *own = likely_groups([replace(each, gpus=1) if each.stage in ("denoiser", "refiner") else each for each in placed])
+    shared, *own = likely_colocated([replace(each, gpus=1) if each.stage in ("denoiser", "refiner") else each for each in placed])
     assert len(shared) > 1 and [[each.stage for each in group] for group in own] == [["denoiser"], ["refiner"]]
 
 
@@ -157,7 +157,7 @@ def test_two_shared_processes_on_a_gpu_have_one_stage_each_there():
     halves = [sharing({"name": "miniature"}, gpus=0.5, name=name)["applications"][0] for name in ("one", "other")]
     halves[0]["args"]["stages"], halves[1]["args"]["stages"] = ["denoiser"], ["text_encoder", "vae_decoder"]
     placed = find_placed_stages(ServeConfig({"applications": halves}), [MINIATURE])
-    for groups in (likely_groups(placed), certain_groups(placed, gpu_count=1)):
+    for groups in (likely_colocated(placed), certainly_colocated(placed, gpu_count=1)):
         assert [[each.stage for each in group] for group in groups] == [["denoiser", "text_encoder"], ["denoiser", "vae_decoder"]]
 
 
@@ -194,7 +194,7 @@ def test_the_other_ranks_of_a_shared_group_hold_its_heavy_stages_together_and_no
         return placed
 
     placed = [stage("text_encoder", 50, 1), stage("denoiser", 66, 8), stage("vae_decoder", 6, 8)]
-    assert [[each.stage for each in group] for group in rank_groups(placed)] == [["denoiser", "vae_decoder"]]
+    assert [[each.stage for each in group] for group in colocated_on_ranks(placed)] == [["denoiser", "vae_decoder"]]
     assert ram_of(placed, H100).staying_bytes == (50 + 66 + 6) * 1e9
 
 

@@ -8,7 +8,7 @@ import yaml
 from aiprod.capacity.gpus import find_gpu
 from aiprod.capacity.layouts.rehearsed_costs import rehearse_models
 from aiprod.capacity.memory.gpu_loads import find_refusals
-from aiprod.capacity.memory.placed_stages import certain_groups, find_placed_stages
+from aiprod.capacity.memory.placed_stages import certainly_colocated, find_placed_stages
 from aiprod.capacity.pools import parse_gpus
 from aiprod.capacity.rehearsal.runner import Rehearsal
 from aiprod.cli.serving.generated_config import make_cpu_config
@@ -56,7 +56,7 @@ def test_fit_names_a_stage_that_is_too_large_although_the_request_does_not_call_
 def test_the_check_before_the_start_counts_the_declared_memory():
     family = make_family("miniature", plugins=["acme"])
     config = ServeConfig(made_for([find_gpu("H100")], pools=True, plugins=["acme"]).config)
-    groups = certain_groups(find_placed_stages(config, [family]), gpu_count=1)
+    groups = certainly_colocated(find_placed_stages(config, [family]), gpu_count=1)
     (refusal,) = find_refusals(family, groups, find_gpu("11GB"))
     assert "sharpener" in refusal and "stamper" not in refusal
 

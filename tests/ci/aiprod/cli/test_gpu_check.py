@@ -14,7 +14,7 @@ import torch.nn.functional as F
 
 from aiprod.cli.gpu_check import check_gpus
 from aiprod.cli.gpu_check.checks import CHECKS, CheckContext, Checker, Computation, Kernel
-from aiprod.cli.gpu_check.measurements import Measurement
+from aiprod.cli.gpu_check.measurements import MeasuringCheck
 from aiprod_components.architectures import ARCHITECTURES
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.kernels import fused
@@ -23,7 +23,7 @@ from tests.support.parameters import slow_but
 from tests.support.processes import read_commands
 
 OF_CUDA = {f"kernel {name}" for name in (*fused.all_kernels(), "float8 product")}
-OF_CUDA |= {name for name, check in CHECKS.items() if isinstance(check, Measurement)}
+OF_CUDA |= {name for name, check in CHECKS.items() if isinstance(check, MeasuringCheck)}
 STAND_IN = "tests.support.client.stand_in_checker"
 # The options that choose files or a model, or divide it into stages that compute as before.
 NOT_COMPUTING = {"transformer", "transformer_2", "text_encoder", "vae", "variant", "upsampler", "distilled_lora", "split"}

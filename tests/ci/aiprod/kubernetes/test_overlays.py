@@ -10,7 +10,7 @@ from typer.testing import CliRunner
 from aiprod.capacity.gpus import GPUS
 from aiprod.cli.main import app
 from aiprod.kubernetes.overlay.config_check import check_service
-from aiprod.kubernetes.overlay.gpu_nodes import GKE, LABELS, MEMORY, node_affinity
+from aiprod.kubernetes.overlay.gpu_nodes import GKE, LABELS, MEMORY_LABEL, node_affinity
 from aiprod.kubernetes.overlay.renderer import refuse_stale, stale_files
 from aiprod.kubernetes.overlay.site import Site, ports_of
 from aiprod_components.errors import ConfigError, InvalidRequestError
@@ -378,7 +378,7 @@ def test_each_host_of_an_address_has_a_port():
 
 @pytest.mark.parametrize(
     ("card", "label", "value"),
-    [("l4", GKE, "nvidia-l4"), ("A100 40GB", GKE, "nvidia-tesla-a100"), ("48GB", MEMORY, "41198")],
+    [("l4", GKE, "nvidia-l4"), ("A100 40GB", GKE, "nvidia-tesla-a100"), ("48GB", MEMORY_LABEL, "41198")],
 )
 def test_nodes_are_found_by_the_name_or_the_memory_of_their_gpu(card, label, value):
     (required,) = node_affinity(card)["nodeAffinity"].values()

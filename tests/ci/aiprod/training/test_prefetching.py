@@ -147,7 +147,7 @@ def test_clips_that_fill_the_memory_are_decoded_one_at_a_time(decoded, monkeypat
 
 def test_a_caption_that_is_written_by_hand_meanwhile_stays(tmp_path):
     class Captioner:
-        at_once = 1
+        max_concurrent_calls = 1
 
         def describe(self, pictures, instruction):
             (tmp_path / "b.txt").write_text("mine")

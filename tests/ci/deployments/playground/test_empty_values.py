@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from aiprod.cli.videos.inprocess import family_named
+from aiprod.cli.videos.inprocess import family_for_planning
 from aiprod_components.pipelines.request.field_types import ProjectedGuidance
 from deployments.dispatcher.job_planner import load_job_request
 from deployments.service.parsing.request_reader import RequestReader
@@ -14,7 +14,7 @@ from tests.support.deployments.playground.actions import create, expect, fill
 from tests.support.deployments.playground.fixtures import Open
 from tests.support.served import Server
 
-LTX2 = family_named("ltx2")
+LTX2 = family_for_planning("ltx2")
 
 
 @pytest.fixture(scope="module")

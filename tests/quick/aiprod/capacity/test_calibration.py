@@ -9,7 +9,7 @@ import pytest
 from aiprod.capacity.calibration import calibrate_from_jobs, calibrate_from_result
 from aiprod.capacity.pools import Pools
 from aiprod.capacity.serve_config import ServedConfig
-from aiprod.capacity.simulation.model import Model
+from aiprod.capacity.simulation.model import QueueingModel
 from aiprod.capacity.simulation.scenario import Scenario
 from aiprod.capacity.simulation.simulator import simulate
 from aiprod.capacity.time_fit import Sample, fit_line, stage_time
@@ -51,20 +51,21 @@ def measured(traffic: Traffic, pools: Pools, *, exponent: float) -> dict[str, An
     overhead = Overhead(before=0.05, held=0.08, after=0.07)
     world = times(stages={"miniature": per_unit}, contention=Contention(exponent=exponent), hop=Hop(seconds=0.05), overhead=overhead)
     whole = setting(of=traffic, pools=pools, at=world)
-    model, columns = whole.model([1] * len(whole.deployments)), traffic.columns()
-    outcome = simulate(model, columns)
-    alone = np.array([sum(visit.mean_seconds for visit in visits) for visits in model.visits_by_class])[columns.class_index]
-    latency = outcome.done_at - columns.arrived_at
+    model, arrival_table = whole.model([1] * len(whole.deployments)), traffic.arrival_table()
+    outcome = simulate(model, arrival_table)
+    alone = np.array([sum(visit.mean_seconds for visit in visits) for visits in model.visits_by_class])[arrival_table.class_index]
+    latency = outcome.done_at - arrival_table.arrived_at
     met = ~np.isclose(latency, alone + 0.2 + 5 * 0.05)
     stretch = np.where(met, (outcome.busy_seconds.sum() - alone[~met].sum()) / max(alone[met].sum(), 1e-9), 1.0)
     return {
         "rows": [
-            _row(whole, model, int(kind), *of) for kind, *of in zip(columns.class_index, columns.arrived_at, latency, stretch, strict=True)
+            _row(whole, model, int(kind), *of)
+            for kind, *of in zip(arrival_table.class_index, arrival_table.arrived_at, latency, stretch, strict=True)
         ]
     }
 
 
-def _row(whole: Scenario, model: Model, kind: int, at: float, latency: float, stretch: float) -> dict[str, Any]:
+def _row(whole: Scenario, model: QueueingModel, kind: int, at: float, latency: float, stretch: float) -> dict[str, Any]:
     steps = zip(whole.graphs[kind].tasks, model.visits_by_class[kind], strict=True)
     lines = [
         {"step": task.step, "stage": task.stage, "queued_seconds": 0.05, "run_seconds": visit.mean_seconds * stretch}

@@ -5,7 +5,7 @@ import pytest
 from aiprod.capacity.gpus import find_gpu
 from aiprod.capacity.rehearsal.operations import Operation
 from aiprod.capacity.rehearsal.runner import StageNeeds
-from aiprod.capacity.timing.exchanges import Parallelism, Transformer, vote_seconds
+from aiprod.capacity.timing.exchanges import Parallelism, TransformerSizes, vote_seconds
 from aiprod_components.calls import Sample
 from aiprod_components.families.division import ParallelConfig
 from aiprod_components.plan import Ref, Work
@@ -17,7 +17,7 @@ NEEDS = StageNeeds(0, 0, {Operation(10**19, 0, "linear"): 1})  # hours, beside w
 
 def seconds(parallel, *, heads, ranks, passes, blocks=0):
     call = Sample(Ref("prompt"), VideoShape(81, 720, 1280, 16.0), num_inference_steps=10, guidance_scale=passes, passes=passes, seed=0)
-    sharing = Parallelism(ParallelConfig(parallel, heads), Transformer(blocks, token_bytes=10_240))
+    sharing = Parallelism(ParallelConfig(parallel, heads), TransformerSizes(blocks, token_bytes=10_240))
     return sharing.seconds(call, Work(10 * passes, 75_600, 0), NEEDS, CARD, ranks=ranks)
 
 
@@ -52,6 +52,6 @@ def test_a_vote_takes_each_rank_its_share_of_the_measured_cpu_time(ranks, measur
 @pytest.mark.parametrize(("audio_bytes", "has_graphs", "launches"), [(0, False, 97), (4096, False, 193), (4096, True, 2 * 193)])
 def test_a_small_pass_takes_one_vote_and_the_launches_of_its_exchanges(audio_bytes, has_graphs, launches):
     call = Sample(Ref("prompt"), VideoShape(9, 64, 64, 16.0), num_inference_steps=10, guidance_scale=1, passes=1, seed=0)
-    sharing = Parallelism(ParallelConfig("sequence", 32), Transformer(48, 8192, audio_bytes), has_graphs)
+    sharing = Parallelism(ParallelConfig("sequence", 32), TransformerSizes(48, 8192, audio_bytes), has_graphs)
     once, twice = (sharing.seconds(call, Work(passes, 64, 0), StageNeeds(0, 0), CARD, ranks=8) for passes in (10, 20))
     assert (twice - once) / 10 == pytest.approx(0.9e-3 + launches * 225e-6)

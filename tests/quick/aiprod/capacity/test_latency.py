@@ -13,7 +13,7 @@ from aiprod.capacity.layouts.planner import plan_groups, plan_layout
 from aiprod.capacity.layouts.queues import queueing_model_of
 from aiprod.capacity.layouts.report import check_goal, describe_choice, lines_of
 from aiprod.capacity.pools import Pool, parse_gpus
-from aiprod.capacity.simulation.model import Model, ReplicaGPUs, StageQueue, StageVisit
+from aiprod.capacity.simulation.model import QueueingModel, ReplicaGPUs, StageQueue, StageVisit
 from aiprod.capacity.simulation.simulator import simulate
 from aiprod.capacity.slo import parse_slo
 from aiprod_components.errors import AiprodError, InvalidRequestError
@@ -44,7 +44,7 @@ def ends(model, at, **more):
 
 def group(min_ranks=1):
     line = StageQueue("group", 1, max_ongoing_calls=20, replica_gpus=(ReplicaGPUs(tuple(range(8))),), min_ranks=min_ranks)
-    return Model((line,), ((StageVisit(0, 80, steps=10, time_fraction_by_ranks={1: 1, **EVEN}),),), (0,))
+    return QueueingModel((line,), ((StageVisit(0, 80, steps=10, time_fraction_by_ranks={1: 1, **EVEN}),),), (0,))
 
 
 def stages_of(applications):
@@ -54,7 +54,7 @@ def stages_of(applications):
 @pytest.mark.parametrize(("card", "expected"), [(0, [14, 10]), (1, [10, 6])])
 def test_stages_on_one_gpu_get_equal_slices_of_it(card, expected):
     lines = (StageQueue("long", 1, replica_gpus=(ReplicaGPUs((0,)),)), StageQueue("short", 1, replica_gpus=(ReplicaGPUs((card,)),)))
-    model = Model(lines, ((StageVisit(0, 10),), (StageVisit(1, 4),)), (0, 0))
+    model = QueueingModel(lines, ((StageVisit(0, 10),), (StageVisit(1, 4),)), (0, 0))
     assert ends(model, [0, 2], kind=[0, 1]) == pytest.approx(expected)
 
 

@@ -56,7 +56,7 @@ def test_pools_win_where_a_shared_process_would_wait_for_its_weights():
 
 def test_a_small_gpu_takes_the_light_stage_that_has_no_room_on_the_large_ones():
     layout = planned(costs_by_hand(text_encoder=(15, 0.1), denoiser=(70, 40)), "H100:4,L4:1")
-    assert [each.replicas_by_pool for each in layout.deployments] == [{"l4": 1}, {"h100": 4}]
+    assert [each.replicas_by_node_pool for each in layout.deployments] == [{"l4": 1}, {"h100": 4}]
 
 
 @pytest.mark.parametrize(("gpus", "unused"), [("H100:4,A100:4", {}), ("H100:8,L4:1", {"l4": 1})])

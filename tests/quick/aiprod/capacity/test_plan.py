@@ -6,18 +6,18 @@ from typing import Any
 import numpy as np
 import pytest
 
-from aiprod.capacity.plan import UNLIMITED_REPLICAS, Plan, Search, densest_part, make_plan, smallest
+from aiprod.capacity.plan import UNLIMITED_REPLICAS, CapacityPlan, Search, densest_part, make_plan, smallest
 from aiprod.capacity.pools import Pools, count_gpus, hourly_cost
 from aiprod.capacity.report import report_of
 from aiprod.capacity.serve_config import ServedConfig
 from aiprod.capacity.simulation.graph import graphs_of
-from aiprod.capacity.simulation.model import Model, StageQueue, StageVisit
+from aiprod.capacity.simulation.model import QueueingModel, StageQueue, StageVisit
 from aiprod.capacity.simulation.scenario import ReplicaLimits, Scenario, work_of
 from aiprod.capacity.simulation.simulator import simulate
 from aiprod.capacity.slo import parse_slo
 from aiprod.capacity.timing.computed_times import with_estimated_times
 from aiprod.capacity.timing.times import Overhead, StageTime
-from aiprod.capacity.traffic import ArrivalColumns, Traffic
+from aiprod.capacity.traffic import ArrivalTable, Traffic
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.ltx2.family import ltx2_without_weights
 from aiprod_components.errors import InvalidRequestError
@@ -31,13 +31,13 @@ ONE_CALL = {("miniature", stage): ReplicaLimits(max_ongoing_calls=1) for stage i
 NOBODY = ServedConfig(ServeConfig({"applications": []}), {}, {}, 2)
 
 
-def planned(slo: str = "p95=12s", **options: Any) -> Plan:
+def planned(slo: str = "p95=12s", **options: Any) -> CapacityPlan:
     return make_plan(setting(**options), parse_slo(slo))
 
 
 def holds(of: Scenario, slo: str, replicas: tuple[int, ...]) -> bool:
     return (
-        Search(of.model(), parse_slo(slo), of.traffic.columns(), of.traffic.seconds, [UNLIMITED_REPLICAS] * len(replicas))
+        Search(of.model(), parse_slo(slo), of.traffic.arrival_table(), of.traffic.seconds, [UNLIMITED_REPLICAS] * len(replicas))
         .judge(replicas)
         .holds
     )
@@ -60,7 +60,7 @@ def test_a_tighter_slo_needs_more_replicas() -> None:
 def test_no_stage_is_overloaded_however_loose_the_slo() -> None:
     plan = planned("p95=1h")
     assert [stage["utilisation"] < 1 for stage in report_of(plan, NOBODY)["stages"]] == [True] * len(STAGES)
-    assert plan.replicas_by_stage["denoiser"] >= len(plan.verdict.outcome.columns) / 120 * SECONDS["denoiser"]
+    assert plan.replicas_by_stage["denoiser"] >= len(plan.verdict.outcome.arrival_table) / 120 * SECONDS["denoiser"]
 
 
 def test_an_slo_that_one_video_alone_breaks_is_refused_with_advice() -> None:
@@ -145,29 +145,29 @@ def test_an_slo_that_shared_cores_cannot_meet_gives_the_best_possible_plan() -> 
 def test_long_traffic_is_searched_at_its_densest_part_and_checked_whole(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("aiprod.capacity.plan.SEARCH_ARRIVALS", 60)
     busy = traffic(seconds=300)
-    part = densest_part(busy.columns())
-    assert len(part) == 60 and part.arrived_at[0] == 0 and 60 / part.arrived_at[-1] > len(busy.columns()) / 300
+    part = densest_part(busy.arrival_table())
+    assert len(part) == 60 and part.arrived_at[0] == 0 and 60 / part.arrived_at[-1] > len(busy.arrival_table()) / 300
     plan = planned("p95=9s", of=busy)
-    assert plan.verdict.holds and len(plan.verdict.outcome.columns) == len(busy.columns())
+    assert plan.verdict.holds and len(plan.verdict.outcome.arrival_table) == len(busy.arrival_table())
 
 
-def two_kinds(cheap: list[float], long: list[float]) -> ArrivalColumns:
+def two_kinds(cheap: list[float], long: list[float]) -> ArrivalTable:
     """Jobs of the first line, and of the second."""
     at = np.array([*cheap, *long])
     kind = np.array([0] * len(cheap) + [1] * len(long))
     order = np.argsort(at, kind="stable")
-    return ArrivalColumns(at[order], kind[order], np.full(len(at), np.inf))
+    return ArrivalTable(at[order], kind[order], np.full(len(at), np.inf))
 
 
-def searching(slo: str, columns: ArrivalColumns, *, seconds: float) -> Search:
-    model = Model((StageQueue("cheap"), StageQueue("long")), ((StageVisit(0, 0.01),), (StageVisit(1, 60.0),)), (0, 0))
-    return Search(model, parse_slo(slo), columns, seconds, max_replicas=[UNLIMITED_REPLICAS] * 2)
+def searching(slo: str, arrival_table: ArrivalTable, *, seconds: float) -> Search:
+    model = QueueingModel((StageQueue("cheap"), StageQueue("long")), ((StageVisit(0, 0.01),), (StageVisit(1, 60.0),)), (0, 0))
+    return Search(model, parse_slo(slo), arrival_table, seconds, max_replicas=[UNLIMITED_REPLICAS] * 2)
 
 
 def test_work_outside_the_densest_part_gets_its_replicas(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("aiprod.capacity.plan.SEARCH_ARRIVALS", 300)
-    columns = two_kinds([second / 150 for second in range(300)], [10.0 + 10 * number for number in range(200)])
-    search = searching("p95=90s", columns, seconds=2010)
+    arrival_table = two_kinds([second / 150 for second in range(300)], [10.0 + 10 * number for number in range(200)])
+    search = searching("p95=90s", arrival_table, seconds=2010)
     # A job of 60 s every 10 s keeps six busy.
     assert search.fewest([1.0, 1.0]) == (1, 6) and search.judge((1, 6)).holds
 
@@ -181,26 +181,26 @@ def test_a_burst_does_not_count_as_the_load_of_the_whole_traffic(monkeypatch: py
 
 def test_a_densest_part_that_breaks_the_slo_alone_does_not_refuse_the_traffic(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("aiprod.capacity.plan.SEARCH_ARRIVALS", 20)
-    columns = two_kinds([10.0 + number for number in range(980)], [number / 10 for number in range(20)])
-    assert searching("p95=30s", columns, seconds=1000).fewest([1.0, 1.0]) == (1, 2)
+    arrival_table = two_kinds([10.0 + number for number in range(980)], [number / 10 for number in range(20)])
+    assert searching("p95=30s", arrival_table, seconds=1000).fewest([1.0, 1.0]) == (1, 2)
 
 
 def test_a_cancelled_job_counts_as_work_until_its_cancellation() -> None:
     overhead = Overhead(before=0.5, held=0.5)
     model = tandem([4.0, 2.0, 1.0], [UNLIMITED_REPLICAS] * 3, hop=0.25, overhead=overhead)
-    columns = arrivals([0.0, 10.0, 20.0, 30.0], cancelled_at={1: 10.5, 2: 22.25, 3: 36.5})
-    assert work_of(model, columns) == pytest.approx([4 + 0 + 1 + 4, 2 + 0 + 0 + 1, 1])
-    assert work_of(model, columns) == pytest.approx(simulate(model, columns).busy_seconds.tolist())
+    arrival_table = arrivals([0.0, 10.0, 20.0, 30.0], cancelled_at={1: 10.5, 2: 22.25, 3: 36.5})
+    assert work_of(model, arrival_table) == pytest.approx([4 + 0 + 1 + 4, 2 + 0 + 0 + 1, 1])
+    assert work_of(model, arrival_table) == pytest.approx(simulate(model, arrival_table).busy_seconds.tolist())
 
 
 def test_jobs_that_are_cancelled_early_need_few_replicas() -> None:
     at = np.arange(0.0, 3000.0, 5.0)
-    columns = ArrivalColumns(at, np.zeros(len(at), dtype=np.int64), np.where(np.arange(len(at)) % 10, at + 0.6, np.inf))
+    arrival_table = ArrivalTable(at, np.zeros(len(at), dtype=np.int64), np.where(np.arange(len(at)) % 10, at + 0.6, np.inf))
     # A tenth works 60 s, the others 0.6 s: 1.3 seconds of work a second.
     search = Search(
-        Model((StageQueue("long"),), ((StageVisit(0, 60.0),),), (0,)),
+        QueueingModel((StageQueue("long"),), ((StageVisit(0, 60.0),),), (0,)),
         parse_slo("p95=120s"),
-        columns,
+        arrival_table,
         3000,
         max_replicas=[UNLIMITED_REPLICAS],
     )

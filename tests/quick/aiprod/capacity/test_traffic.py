@@ -43,21 +43,21 @@ def test_arrivals_are_sorted_and_numbered_by_time() -> None:
 
 
 def test_poisson_arrivals_have_the_right_rate_and_are_independent() -> None:
-    at = traffic(seconds=20_000).columns().arrived_at
+    at = traffic(seconds=20_000).arrival_table().arrived_at
     gaps = np.diff(at)
     assert len(at) / 20_000 == pytest.approx(2.0, rel=0.02)
     assert gaps.std() == pytest.approx(gaps.mean(), rel=0.03)
 
 
 def test_bursts_repeat() -> None:
-    at = traffic(BURSTS).columns().arrived_at
+    at = traffic(BURSTS).arrival_table().arrived_at
     assert len(at) == 20
     assert all(begin <= each <= begin + 2 for begin, five in zip((0, 30, 60, 90), at.reshape(4, 5), strict=True) for each in five)
 
 
 def test_recorded_arrivals_keep_their_times() -> None:
     recorded = {**STEADY, "arrival": {"kind": "at", "seconds": [1.7, 0.4, 120.0]}}
-    assert traffic(recorded).columns().arrived_at.tolist() == [0.4, 1.7]
+    assert traffic(recorded).arrival_table().arrived_at.tolist() == [0.4, 1.7]
 
 
 def test_the_given_share_is_cancelled() -> None:
@@ -74,18 +74,21 @@ def test_adding_a_class_does_not_change_the_others() -> None:
 
 
 def test_denser_random_traffic_is_the_same_pattern_faster() -> None:
-    plain, denser = traffic(STEADY, seconds=200).columns().arrived_at, traffic(STEADY, seconds=100).scaled(2).columns().arrived_at
+    plain, denser = (
+        traffic(STEADY, seconds=200).arrival_table().arrived_at,
+        traffic(STEADY, seconds=100).scaled(2).arrival_table().arrived_at,
+    )
     assert len(plain) > 300 and denser == pytest.approx(plain / 2)
 
 
 def test_denser_bursts_come_more_often_and_keep_their_size() -> None:
     at_once = {**BURSTS, "arrival": {"kind": "bursts", "every": 60, "size": 2}}
-    assert traffic(at_once).scaled(2).columns().arrived_at.tolist() == [0, 0, 30, 30, 60, 60, 90, 90]
+    assert traffic(at_once).scaled(2).arrival_table().arrived_at.tolist() == [0, 0, 30, 30, 60, 60, 90, 90]
 
 
 def test_denser_recorded_traffic_comes_earlier() -> None:
     recorded = {**STEADY, "arrival": {"kind": "at", "seconds": [10.0, 20.0, 150.0, 250.0]}}
-    assert traffic(recorded).scaled(2).columns().arrived_at.tolist() == [5.0, 10.0, 75.0]
+    assert traffic(recorded).scaled(2).arrival_table().arrived_at.tolist() == [5.0, 10.0, 75.0]
 
 
 def test_every_request_has_its_own_prompt_and_seed() -> None:
@@ -120,7 +123,7 @@ def test_a_file_that_is_no_traffic_is_refused(tmp_path: Path) -> None:
 
 def test_more_arrivals_than_fit_are_refused() -> None:
     with pytest.raises(InvalidRequestError, match="use fewer seconds"):
-        traffic({**STEADY, "arrival": {"kind": "poisson", "per_second": 1e9}}).columns()
+        traffic({**STEADY, "arrival": {"kind": "poisson", "per_second": 1e9}}).arrival_table()
 
 
 def test_an_slo_is_parsed() -> None:

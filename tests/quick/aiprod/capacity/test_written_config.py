@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 import yaml
 
-from aiprod.capacity.plan import Plan, make_plan
+from aiprod.capacity.plan import CapacityPlan, make_plan
 from aiprod.capacity.report import sizes_of
 from aiprod.capacity.serve_config import PlannedSizes, ServedConfig, read_served, with_sizes, write_config
 from aiprod.capacity.simulation.model import UNLIMITED
@@ -30,12 +30,12 @@ def served() -> ServedConfig:
 
 
 @pytest.fixture(scope="module")
-def plan() -> Plan:
+def plan() -> CapacityPlan:
     return make_plan(setting(of=traffic(seconds=120)), parse_slo("p95=12s"))
 
 
 @pytest.fixture(scope="module")
-def path(served: ServedConfig, plan: Plan, tmp_path_factory: pytest.TempPathFactory) -> Path:
+def path(served: ServedConfig, plan: CapacityPlan, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The path of a written config."""
     path = tmp_path_factory.mktemp("written") / "serve_config.yaml"
     write_config(with_sizes(served, sizes_of(plan), gpu_pools()), path, comment="Written.\nBy a test.")
@@ -58,7 +58,7 @@ def sizes(replicas: int = 1, *, at_once: int = 2) -> PlannedSizes:
     return PlannedSizes(dict.fromkeys(keys, replicas), dict.fromkeys(keys, 1.0), dict.fromkeys(keys, 1), at_once)
 
 
-def test_the_written_config_is_valid_and_has_the_planned_replicas(config: dict[str, Any], plan: Plan, path: Path) -> None:
+def test_the_written_config_is_valid_and_has_the_planned_replicas(config: dict[str, Any], plan: CapacityPlan, path: Path) -> None:
     for (family, stage), count in zip(plan.scenario.deployments, plan.replicas, strict=True):
         assert deployment(config, family, stage)["num_replicas"] == count
     decoder = deployment(config, "miniature", "vae_decoder")
@@ -81,7 +81,7 @@ def test_everything_else_stays(config: dict[str, Any]) -> None:
     assert kept["health_check_timeout_s"] == 60 and kept["max_ongoing_requests"] == 16 and kept["graceful_shutdown_timeout_s"] == 300
 
 
-def test_autoscaling_is_replaced_by_the_planned_replicas(tmp_path: Path, plan: Plan) -> None:
+def test_autoscaling_is_replaced_by_the_planned_replicas(tmp_path: Path, plan: CapacityPlan) -> None:
     scaled = yaml.safe_load(BASE.read_text())
     family, _ = scaled["applications"]
     family["autoscaling_policy"] = {"policy_function": "deployments.autoscaling:WorkPolicy"}
@@ -101,7 +101,7 @@ def test_autoscaling_is_replaced_by_the_planned_replicas(tmp_path: Path, plan: P
     assert "autoscaling_policy" not in config["applications"][0]
 
 
-def test_slots_and_queues_are_large_enough_for_the_peak(config: dict[str, Any], plan: Plan) -> None:
+def test_slots_and_queues_are_large_enough_for_the_peak(config: dict[str, Any], plan: CapacityPlan) -> None:
     peak = plan.verdict.outcome.max_jobs_at_once
     slots = deployment(config, "api", "dispatcher")["user_config"]["slots"]
     assert slots >= peak > 2

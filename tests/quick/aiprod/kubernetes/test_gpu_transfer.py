@@ -1,4 +1,4 @@
-"""When a cluster that is not favoured gives up its GPUs. The clock and both clusters are stand-ins; tests/kuberay has real ones."""
+"""When a cluster that does not receive GPUs gives up its own. The clock and both clusters are stand-ins; tests/kuberay has real ones."""
 
 from dataclasses import replace
 from unittest.mock import create_autospec
@@ -7,11 +7,11 @@ import pytest
 
 from aiprod.kubernetes.cluster.api_server import KubernetesError
 from aiprod.kubernetes.cluster.replicas import Replica
-from aiprod.kubernetes.cluster.service import GATE, Cluster, Condition, Pod, Pool, Service
+from aiprod.kubernetes.cluster.service import HANDOVER_GATE, Cluster, Condition, Pod, Pool, Service
 from aiprod.kubernetes.cluster.verdict import judge
 from aiprod.kubernetes.supervisor import clusters, gpu_transfer
 
-POOL = Pool("h100", 3, 1, 3, [], gpus=1, gates=[GATE], placement="h100")
+POOL = Pool("h100", 3, 1, 3, [], gpus=1, gates=[HANDOVER_GATE], placement="h100")
 RUNNING = {"wan": {"status": "RUNNING"}}
 HOLDER = Pod("", "h100", "old", "Running", True, 0, "node", None, "ray", gpus=1, placement="h100")
 TAKER = replace(HOLDER, cluster="new", node=None, has_started=False, waits_for="1 Insufficient nvidia.com/gpu")

@@ -6,7 +6,7 @@ import pytest
 
 from aiprod.kubernetes.cluster.replicas import Replica
 from aiprod.kubernetes.cluster.service import Cluster, Pod, Resources
-from aiprod.kubernetes.supervisor.handover import choose_givers, has_proven_itself, is_stuck, make_offers
+from aiprod.kubernetes.supervisor.handover import choose_pods_to_delete, has_proven_itself, is_stuck, plan_handovers
 
 TAKER = Pod("new", "h100", "b", "Pending", False, 0, None, "1 Insufficient nvidia.com/gpu", "ray", has_started=False, gpus=1)
 WITH_MEMORY = {"requests": {"memory": 8}}
@@ -17,7 +17,7 @@ def givers(takers, *, held=HELD, may_stop=False, **changes):
     pod = Pod("", "h100", "a", "Running", True, 0, "node", None, "ray", gpus=1)
     pods = [replace(pod, name=name, address=name, **changes.get(name, {})) for name in held]
     replicas = [Replica("wan", stage, "RUNNING", name) for name, stages in held.items() for stage in stages.split()]
-    return "".join(pod.name for pod in choose_givers(takers, pods, replicas, may_stop=may_stop))
+    return "".join(pod.name for pod in choose_pods_to_delete(takers, pods, replicas, may_stop=may_stop))
 
 
 CASES = {
@@ -49,7 +49,7 @@ def test_the_old_cluster_gives_up(case):
 def test_a_node_that_is_known_to_be_too_small_is_not_emptied(gpus, offers):
     held = Pod("a", "h100", "a", "Running", True, 0, "node", None, "ray", gpus=1)
     nodes = {"node": Resources({"nvidia.com/gpu": gpus})}
-    assert len(make_offers([replace(TAKER, gpus=4)], [held], [], may_stop=True, nodes=nodes)) == offers
+    assert len(plan_handovers([replace(TAKER, gpus=4)], [held], [], may_stop=True, nodes=nodes)) == offers
 
 
 def cluster(**applications):

@@ -9,7 +9,7 @@ from aiprod.capacity.layouts.control_plane import count_polls, count_reports
 from aiprod.capacity.layouts.planner import plan_layout
 from aiprod.capacity.pools import Pools, parse_gpus
 from aiprod.kubernetes.overlay.files import api_warnings, check_paths, memory_warnings, overlay_files
-from aiprod.kubernetes.overlay.renderer import CONFIG, POOLS, SERVICE, render, write_files
+from aiprod.kubernetes.overlay.renderer import CONFIG_FILE, POOLS_FILE, SERVICE_FILE, render, write_files
 from aiprod_components.errors import InvalidRequestError
 from deployments.config.settings import ApiArgs
 from testbed.instruments.gpu_overlays import GPUS, SITE, costs_of_overlay
@@ -37,7 +37,7 @@ def overlay(choice, tmp_path):
 
 
 def test_the_operators_pools_and_volumes_are_kept(overlay):
-    (written,) = read(overlay / POOLS)
+    (written,) = read(overlay / POOLS_FILE)
     front, *planned = written.pop("pools")
     assert front == FRONT and written == VOLUMES
     assert {pool["memory"] for pool in planned} == {"200Gi"}
@@ -59,9 +59,9 @@ def a_thousand_gpus(choice):
 def test_the_api_grows_with_the_planned_throughput(choice):
     large = a_thousand_gpus(choice)
     files = overlay_files(large, SITE, Pools(pools=[BIG]))
-    api = yaml.safe_load(files[CONFIG])["applications"][-1]
+    api = yaml.safe_load(files[CONFIG_FILE])["applications"][-1]
     ingress, dispatcher = api["deployments"]
-    pool = next(pool for pool in yaml.safe_load(files[POOLS])["pools"] if pool.get("api"))
+    pool = next(pool for pool in yaml.safe_load(files[POOLS_FILE])["pools"] if pool.get("api"))
     # A job without work takes 69 and 103 ms of their CPUs, which are planned half busy. Polls and reports come on top.
     assert ingress["num_replicas"] > 2 * 87 * 0.069 * 2 and dispatcher["num_replicas"] > 2 * 87 * 0.103 * 2
     assert pool["min"] == max(ingress["num_replicas"], dispatcher["num_replicas"]) < 50
@@ -73,7 +73,7 @@ def test_the_api_grows_with_the_planned_throughput(choice):
 def test_a_tiny_model_gets_one_api_pod_for_two_gpus_and_a_warning(choice):
     tiny = replace(choice, layout=replace(choice.layout, videos_per_hour=800_000))
     given = Pools(pools=[BIG])
-    api = yaml.safe_load(overlay_files(tiny, SITE, given)[CONFIG])["applications"][-1]
+    api = yaml.safe_load(overlay_files(tiny, SITE, given)[CONFIG_FILE])["applications"][-1]
     assert [each["num_replicas"] for each in api["deployments"]] == [4, 4]
     assert "num_replicas" in next(api_warnings(tiny.layout, given))
 
@@ -96,32 +96,32 @@ def test_too_little_memory_is_a_warning(choice):
 
 def test_a_part_of_a_pool_tolerates_the_taint_of_the_whole(overlay):
     render(overlay, warn=pytest.fail)
-    pod = groups(read(overlay / SERVICE))["big-part2"]["template"]["spec"]
+    pod = groups(read(overlay / SERVICE_FILE))["big-part2"]["template"]["spec"]
     assert "big" in [each.get("value") for each in pod["tolerations"]]
 
 
 def test_an_application_of_ones_own_and_an_api_without_keys_are_rendered(overlay):
-    (config,) = read(overlay / CONFIG)
+    (config,) = read(overlay / CONFIG_FILE)
     config["applications"][-1]["args"]["keys"] = False
     own = {"name": "shop", "route_prefix": "/shop", "import_path": "shop:app"}
     config["applications"].insert(0, own | {"deployments": [{"name": "Till"}]})
-    (overlay / CONFIG).write_text(yaml.safe_dump(config))
+    (overlay / CONFIG_FILE).write_text(yaml.safe_dump(config))
     warnings = []
     render(overlay, warn=warnings.append)
-    assert serve_config(read(overlay / SERVICE)) == config
+    assert serve_config(read(overlay / SERVICE_FILE)) == config
     assert "api.args.keys" in warnings[0]
 
 
 def test_the_shipped_wan_has_room_for_720p_and_its_loras():
     layout = plan_layout(costs_of_overlay("gpu-wan"), parse_gpus(GPUS), form="pools").layout
-    beside = [each for each in layout.deployments if "h100" in each.replicas_by_pool]
+    beside = [each for each in layout.deployments if "h100" in each.replicas_by_node_pool]
     taken = sum(each.weight_bytes + (each.vae_budget_bytes or 0) for each in beside)
     assert layout.pools[0].gpu_kind.fits(taken + 7.5e9 + 4e9, processes=len(beside))
 
 
 def test_a_pod_that_loads_ltx2_stays_below_the_share_at_which_ray_kills_workers():
     layout = plan_layout(costs_of_overlay("gpu-ltx2"), parse_gpus(GPUS), form="pools").layout
-    beside = [each for each in layout.deployments if layout.pools[0].name in each.replicas_by_pool]
+    beside = [each for each in layout.deployments if layout.pools[0].name in each.replicas_by_node_pool]
     assert {"ltx2.text_encoder", "ltx2.refiner"} <= {each.name for each in beside}
     taken = 38e9 + 30e9 + 4e9 + 2e9 * (len(beside) + 1)  # their weights, the budget of LoRAs, the replicas and Ray
     assert taken < 0.95 * layout.pools[0].ram_gib_per_gpu * 2**30 < 1.1 * taken

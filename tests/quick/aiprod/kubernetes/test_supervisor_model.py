@@ -79,7 +79,7 @@ class Trial:
     def has_failed_and_serves(self):
         service = read_service(self.site, **NAMES)
         holds_gpus = any(pod.holds_gpus for pod in service.pods if pod.cluster != self.site.active)
-        is_starved = holds_gpus and any(pod.lacks for pod in service.pods_in(service.active))
+        is_starved = holds_gpus and any(pod.unmet_requests for pod in service.pods_in(service.active))
         return judge(service, [], stale=None).outcome == "fails" and self.serves() and not is_starved
 
     @property

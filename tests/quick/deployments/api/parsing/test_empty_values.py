@@ -10,7 +10,7 @@ from openai import OpenAI
 from typer.testing import CliRunner
 
 from aiprod.cli.main import app
-from aiprod.cli.videos.inprocess import family_named, plan_request
+from aiprod.cli.videos.inprocess import family_for_planning, plan_request
 from aiprod_client import Client, VideoSettings
 from aiprod_client.grpc_client import GrpcClient, ask_for
 from aiprod_components.calls import EncodePrompt
@@ -25,7 +25,7 @@ from tests.support.deployments.api.grpc.serving import serving_grpc
 from tests.support.loopback import LOOPBACK
 from tests.support.served import Server, serving
 
-LTX2 = family_named("ltx2")  # which has a negative prompt and guidance for sound of its own
+LTX2 = family_for_planning("ltx2")  # which has a negative prompt and guidance for sound of its own
 PROMPT = "a red ball"
 EMPTY: dict[str, Any] = {"negative_prompt": "", "projected_guidance": {}, "audio_guidance": {}}
 AS_TEXTS = {"negative_prompt": "", "projected_guidance": "{}", "audio_guidance": "{}"}
