@@ -70,7 +70,7 @@ def _interrupt(words):
         if loop.step == INTERRUPTED_AT:
             raise KeyboardInterrupt
 
-    with patch.object(Loop, "_save", save_and_stop), patch(f"{Loop.__module__}.decide", return_value=True):
+    with patch.object(Loop, "_save", save_and_stop), patch(f"{Loop.__module__}.broadcast_decision", return_value=True):
         result = aiprod(*words.split())
     assert result.exit_code == 130, (result.output, result.exception)
 

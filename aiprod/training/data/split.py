@@ -74,7 +74,9 @@ def split_video(
 class _ClipWriter:
     """Collects a film's decoded frames and audio, and writes each finished piece of a scene as a clip."""
 
-    def __init__(self, film_reader: LongVideoReader, scenes: SceneSplitter, name_clip: Callable[[int], Path], *, max_seconds: float) -> None:
+    def __init__(
+        self, film_reader: LongVideoReader, scenes: SceneSplitter, name_clip: Callable[[int], Path], *, max_seconds: float
+    ) -> None:
         self.outcome = SplitSummary()
         self.seconds = 0.0
         self.has_frames = False
