@@ -195,7 +195,7 @@ def _with_companions(rows: Sequence[Row], kind: Companion, root: Path, folders: 
     of_kind = {file.parent for clip, files in found.items() for file in files if file.parent != clip.parent}
 
     def completed(row: Row) -> Row:
-        if not row.caption and (row.video.parent in of_kind or row.video.stem.lower().endswith(kind.label)):
+        if not row.caption and (row.video.parent in of_kind or row.video.stem.lower().endswith(kind.onetrainer_suffix)):
             way_out = "name it after its clip, or give it a caption to train on it"
             return replace(row, error=row.error or f"is a {kind.name} without a clip; {way_out}")
         if getattr(row, kind.name) is None and row.video in found:
