@@ -151,6 +151,13 @@ class DecodedClip:
 
 
 @dataclass(frozen=True)
+class Tail:
+    """The last frames of a video so far, without a watermark. The next chunk begins with them."""
+
+    pixels: UInt8[Tensor, "B t H W 3"]
+
+
+@dataclass(frozen=True)
 class Frames:
     """Raw frames. They leave the stage that made them only for a plugin's stage."""
 

@@ -1,7 +1,7 @@
 """Define the calls that decode latents into frames, audio and files."""
 
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, ClassVar
+from typing import TYPE_CHECKING, ClassVar, Self
 
 from aiprod_components.calls.costs import (
     AUDIO_FILE_BYTES_PER_SECOND,
@@ -17,9 +17,25 @@ from aiprod_components.plan import Call, Input, Work
 from aiprod_components.values import NPY, Footage, LatentGrid, Video, VideoShape
 
 if TYPE_CHECKING:  # so that planning does not load torch
-    from aiprod_components.tensors import AudioLatents, DecodedClip, Latents, Waveform
+    from aiprod_components.tensors import AudioLatents, DecodedClip, Latents, Tail, Waveform
 
 RAW_FRAMES = "frames"  # as `DecodeVideo.container`: return unencoded frames without a watermark, for a plugin's stage
+
+
+@dataclass(frozen=True)
+class Splice:
+    """Says which frames of a chunk a video shows, for a model that continues from given frames.
+
+    - `num_frames`: the frames that the chunk's latents decode to.
+    - `overlap`: how many of its first frames repeat the video so far. They are not shown, and serve to match the colours.
+    - `end`: the frames from this one on are not shown. The model had to make them, to reach a length that it can make.
+    - `previous`: the frames that it repeats. Only the first chunk of a call needs them.
+    """
+
+    num_frames: int
+    overlap: int
+    end: int
+    previous: Input["Tail"] | None = None
 
 
 @dataclass(frozen=True)
@@ -28,6 +44,7 @@ class DecodeAudio(Call["Waveform"]):
 
     `video` is the shape of the whole video, which gives the waveform's length.
     `heard` has one number for each clip: how many audio latents at the clip's start repeat the previous clip's end.
+    Clips that share frames but no audio have `splices` instead, as in `DecodeVideo`.
     """
 
     stage: ClassVar[str] = "audio_decoder"
@@ -35,6 +52,7 @@ class DecodeAudio(Call["Waveform"]):
     clips: tuple[Input["Latents"], ...]
     video: VideoShape
     heard: tuple[int, ...] = (0,)
+    splices: tuple[Splice, ...] = ()
 
     def work(self, grid: LatentGrid) -> Work:
         network_calls = len(self.clips)
@@ -98,6 +116,7 @@ class DecodeVideo(Call[Video]):
       copied.
     - `decoded`: the leading clips that `DecodeClip` has decoded already. They hold `decoded_frames` frames in all.
     - `kept_frames`, `kept_audio`: parts of an upload that replace what is decoded.
+    - `splices`: one for each clip, where a model's own pipeline has made several. They replace `overlap`.
 
     The other fields serve the technical quality check of the result. `picture` is the image that the video should
     begin with. `drafts` were chosen by their scores, and a score below `enough` is reported as low quality.
@@ -117,13 +136,32 @@ class DecodeVideo(Call[Video]):
     decoded_frames: int = 0
     kept_frames: PreservedFrames | None = None
     kept_audio: PreservedAudio | None = None
+    splices: tuple[Splice, ...] = ()
 
     def work(self, grid: LatentGrid) -> Work:
         clips = len(self.clips) - len(self.decoded)
         rest = replace(self.video, num_frames=self.video.num_frames - max(self.decoded_frames - self.overlap, 0))
+        tokens = sum(grid.tokens_of(each.video) for each in self.by_chunk()) if self.splices else grid.tokens_of(rest)
         is_raw = self.container in (RAW_FRAMES, NPY)
         output_bytes = 3 * self.video.pixels if is_raw else self.video.pixels // PIXELS_PER_MP4_BYTE
-        return Work(clips, grid.tokens_of(rest) // clips, output_bytes)
+        return Work(clips, tokens // clips, output_bytes)
+
+    def by_chunk(self) -> list[Self]:
+        """Return a call for all frames of each clip that is to be spliced. Without `splices`, that is this call alone."""
+        if not self.splices:
+            return [self]
+        chunks = zip(self.clips, self.splices, strict=True)
+        return [replace(self, clips=(clip,), video=replace(self.video, num_frames=each.num_frames), splices=()) for clip, each in chunks]
+
+
+@dataclass(frozen=True)
+class DecodeTail(DecodeVideo):
+    """Decode and splice one chunk, and return only the last `num_frames` of the video so far, as a `Tail`."""
+
+    num_frames: int = 1
+
+    def work(self, grid: LatentGrid) -> Work:
+        return replace(super().work(grid), output_bytes=3 * self.num_frames * self.video.height * self.video.width)
 
 
 @dataclass(frozen=True)

@@ -15,7 +15,7 @@ from aiprod_components.plan import Call, Input, Work
 from aiprod_components.values import Footage, InputAudio, InputImage, LatentGrid, Track, Video, VideoShape
 
 if TYPE_CHECKING:  # so that planning does not load torch
-    from aiprod_components.tensors import AudioLatents, DecodedClip, Frames, Latents, PromptEmbeds, Waveform
+    from aiprod_components.tensors import AudioLatents, DecodedClip, Frames, Latents, PromptEmbeds, Tail, Waveform
 
 
 class _Encoding(Call["Latents"]):
@@ -146,13 +146,14 @@ class EncodeFirstFrame(_Encoding):
     """
 
     prompt_embeds: Input["PromptEmbeds"]
-    picture: InputImage | Input[Video] | None
+    picture: InputImage | Input[Video] | Input["Tail"] | None
     video: VideoShape
     last: InputImage | None = None
     footage: Footage | None = None
     mask: InputImage | Footage | None = None
     references: tuple[InputImage, ...] = ()
     shows_masked: bool = False
+    start: int = 0  # the frame of `footage` at which `video` begins
 
 
 @dataclass(frozen=True)

@@ -9,7 +9,7 @@ from aiprod_components.plan import Call, Input, Work
 from aiprod_components.values import Footage, InputAudio, InputImage, LatentGrid, Video, VideoShape
 
 if TYPE_CHECKING:  # so that planning does not load torch
-    from aiprod_components.tensors import Latents
+    from aiprod_components.tensors import Latents, Tail
 
 
 @dataclass(frozen=True)
@@ -20,7 +20,7 @@ class Images:
     """
 
     video: VideoShape  # the shape of the video to generate
-    first: InputImage | Input[Video] | None = None  # an uploaded image, or the result of an earlier step
+    first: InputImage | Input[Video] | Input["Tail"] | None = None  # an uploaded image, or the result of an earlier step
     last: InputImage | None = None
     references: tuple[InputImage, ...] = ()
     videos: tuple[Footage, ...] | None = None

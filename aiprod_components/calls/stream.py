@@ -52,7 +52,7 @@ class EncodePart(Call[StreamPart]):
         mp4_bytes = self.chunk.video.pixels // PIXELS_PER_MP4_BYTE
         encoding = Work(0, 0, mp4_bytes)  # encoding takes no network calls and no tokens
         # A chunk that is decoded already needs no pass through the VAE.
-        return encoding if self.chunk.decoded else replace(encoding, network_calls=1, tokens=grid.tokens_of(self.chunk.video))
+        return encoding if self.chunk.decoded else replace(encoding, network_calls=1, tokens=self.chunk.work(grid).tokens)
 
 
 @dataclass(frozen=True)

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, fields, replace
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar, Self
 
 from aiprod_components.calls import Denoise, Guidance, Sample, Schedule
 from aiprod_components.calls.images import Images
@@ -20,6 +20,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.architecture import Architecture
 from aiprod_components.families.chunks import UNCHAINED as UNCHAINED
 from aiprod_components.families.chunks import Chaining as Chaining
+from aiprod_components.families.chunks import chained_limits
 from aiprod_components.families.components import NetworkDescription
 from aiprod_components.families.content import NetworkContent
 from aiprod_components.families.division import ParallelConfig
@@ -277,6 +278,18 @@ class Family(LoraLookup):
     def without_reward(self) -> "Family":
         """Return the family as it is planned for pools that have no stage `reward`."""
         return replace(self, reward=None)
+
+    def chained_by_frames(self, *, overlap: int) -> Self:
+        """Return the family with long videos, if it can begin with a first frame alone. Its max length becomes that of a chunk."""
+        if "image" in self.unsupported_fields or "last_frame" in self.required_fields or self.limits.max_frames == 1:
+            return self
+        limits = chained_limits(self.limits, self.grid, frame_rate=self.video.frame_rate)
+        return replace(self, limits=limits, chaining=Chaining(window=self.limits.max_frames, overlap=overlap))
+
+    @property
+    def max_chunk_frames(self) -> int:
+        """The max number of frames that the model samples at once."""
+        return min(self.limits.max_frames, self.chaining.window)
 
     def recast[F: Family](self, kind: type[F], **changes: Any) -> F:
         """Return the family as an instance of a subclass, with these fields changed."""

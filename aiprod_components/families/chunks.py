@@ -1,8 +1,12 @@
 """Split a long video into chunks that are generated in turn. Each chunk begins with the end of the previous chunk."""
 
-from dataclasses import dataclass
+import math
+from dataclasses import dataclass, replace
 
+from aiprod_components.families.limits import Limits
 from aiprod_components.values import LatentGrid
+
+MAX_CHAINED_SECONDS = 120  # of a video that is chained from a model's image-to-video, at the model's own frame rate
 
 
 @dataclass(frozen=True)
@@ -25,6 +29,10 @@ class Chaining:
     decoded_bytes: int = 0
     has_equal_chunks: bool = False
 
+    def overlap_frames(self, grid: LatentGrid) -> int:
+        """Return how many frames of the video the `overlap` has."""
+        return (self.overlap - 1) * grid.time + 1
+
     def window_at(self, frame_rate: float, grid: LatentGrid) -> int:
         """Return the max number of frames in a chunk at this frame rate."""
         max_frames = int(self.seconds * frame_rate + 1e-6)  # 1e-6 keeps a rounding error from costing a frame
@@ -41,7 +49,7 @@ class Chaining:
         video are split into the same chunks as when that video was made.
         """
         window = self.window_at(frame_rate, grid)
-        overlap = grid.frames_in(self.overlap)
+        overlap = self.overlap_frames(grid)
         begin = 0
         spans: list[tuple[int, int]] = []
         for end in (*extends, num_frames):
@@ -50,7 +58,7 @@ class Chaining:
                 spans += _equal_spans(begin, end, count=len(starts), overlap=overlap, time=grid.time)
             else:
                 spans += [(start, min(start + window, end)) for start in starts]
-            begin = end - overlap
+            begin = max(end - overlap, 0)  # a video that is shorter than the overlap is repeated whole
         return spans
 
 
@@ -63,3 +71,9 @@ def _equal_spans(begin: int, end: int, *, count: int, overlap: int, time: int) -
 
 
 UNCHAINED = Chaining(window=2**31, overlap=0)  # for models that make every video in one piece
+
+
+def chained_limits(limits: Limits, grid: LatentGrid, *, frame_rate: float) -> Limits:
+    """Return the limits of a model whose videos are chained, from those of one chunk."""
+    added_latents = (MAX_CHAINED_SECONDS * frame_rate - limits.max_frames) / grid.time
+    return replace(limits, max_frames=limits.max_frames + grid.time * math.ceil(added_latents))

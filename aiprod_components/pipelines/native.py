@@ -1,47 +1,49 @@
 """Define the pipeline `native`, which runs a model as its own diffusers pipeline would.
 
 It generates a video or an image in one stage, with the model's own schedule and guidance.
+This module has its fields and their checks. `features/native_chunks.py` records its steps.
 """
 
 import math
-from collections.abc import Collection, Iterator
-from dataclasses import replace
+from collections.abc import Collection, Iterator, Mapping
 from itertools import pairwise
-from typing import Annotated, Any, ClassVar, Literal, Self
+from typing import Annotated, ClassVar, Literal, Self
 
 from pydantic import Field
 
-from aiprod_components.calls import DecodeAudio, DecodeVideo, EncodeFirstFrame, EncodePrompt, Sample, SampleRest, Schedule
-from aiprod_components.calls.images import EncodeImages, EncodePromptWithImages, Images
-from aiprod_components.calls.partial_guidance import ALL_NOISE_LEVELS, PartialGuidance
-from aiprod_components.calls.preserved import PreservedFrames
+from aiprod_components.calls.images import Images
+from aiprod_components.calls.partial_guidance import ALL_NOISE_LEVELS
 from aiprod_components.calls.sampling import NATIVE_SAMPLERS
 from aiprod_components.diffusion.schedulers import check_sigmas
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.families.base import Family
+from aiprod_components.families.base import UNCHAINED, Family
 from aiprod_components.families.ranges import FlowShift, NoiseLevel, Scale
 from aiprod_components.media.footage import probe_footage
 from aiprod_components.media.masks import validate_mask
+from aiprod_components.pipelines.features.native_chunks import NativeRecorder
+from aiprod_components.pipelines.request.derived import as_extendable
 from aiprod_components.pipelines.request.field_types import AudioField, FootageField, ImageField, OneOf, Reference
-from aiprod_components.pipelines.request.mixins import FromImage, Prompted, WithCamera, WithDraft, WithFormat
-from aiprod_components.pipelines.request.source_clip import audio_warnings, check_clip_length, has_readable_audio, max_frames_from_clip
+from aiprod_components.pipelines.request.mixins import Extendable
+from aiprod_components.pipelines.request.source_clip import audio_warnings, check_clip_length, covering_length, max_frames_from_clip
 from aiprod_components.pipelines.request.video_request import (
+    CHAINING_HINT,
     MediaByField,
     check_interval,
     check_steps,
     check_text,
     warn_of_untrained_levels,
 )
-from aiprod_components.plan import PlanBuilder, Ref
+from aiprod_components.plan import PlanBuilder
 from aiprod_components.values import Footage, InputAudio, Loss
 
 MIN_SIGMA_GAP = 1e-5  # min difference between two sigmas: diffusers' samplers divide by it in float32
 MAX_REFERENCES = {"reference_images": 9, "reference_videos": 3, "reference_sounds": 3}  # upper limits for all models
 # The fields that have no effect without guidance.
 GUIDANCE_ONLY_FIELDS = ("negative_prompt", "guidance_interval", "guidance_reuse_after")
+MASK_VIDEO_HINT = "for a longer video send a still mask, or edit it in parts"
 
 
-class Native(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=True):
+class Native(Extendable, frozen=True):
     """Text (and a first frame) to a video or an image, as the model's own pipeline makes it."""
 
     has_stage_2: ClassVar[bool] = False
@@ -94,6 +96,13 @@ class Native(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=True
         required = super().required_fields(family)
         return required if "reference_videos" in family.unsupported_fields else required - {"reference_images"}
 
+    @classmethod
+    def unsupported_fields(cls, family: Family) -> Mapping[str, str]:
+        absent = super().unsupported_fields(family)
+        if family.chaining != UNCHAINED:
+            return absent
+        return {**absent, "next_prompts": f"{family.name} makes no video in chunks; leave it out, or {CHAINING_HINT}"}
+
     @property
     def _is_guided(self) -> bool:
         return max(self.guidance_scale, self.guidance_scale_2 or 0) > 1
@@ -124,8 +133,49 @@ class Native(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=True
         maximum = min(lengths, default=math.inf)
         return 1 if self.last_frame is None else 2, maximum
 
+    def lengths(self, family: Family) -> range:
+        """A mask video is read whole, since all its frames decide what it selects. So it limits the video to one chunk."""
+        lengths = super().lengths(family)
+        return lengths if self.mask_video is None else range(lengths.start, min(lengths.stop, family.max_chunk_frames + 1), lengths.step)
+
+    def longer_hint(self, family: Family) -> str | None:
+        return super().longer_hint(family) if self.mask_video is None else MASK_VIDEO_HINT
+
+    def spans(self, family: Family) -> list[tuple[int, int]]:
+        """The chunk that ends with `last_frame` is shown to its end. So if it must be made longer, it begins earlier."""
+        spans = super().spans(family)
+        index = next(index for index, (_, end) in enumerate(spans) if end == self.last_frame_end)
+        if self.last_frame is None or index == 0:
+            return spans
+        start, end = spans[index]
+        earlier_by = self.sampled_frames(end - start, family) - (end - start)
+        previous_start, previous_end = spans[index - 1]
+        spans[index - 1 : index + 1] = [(previous_start, previous_end - earlier_by), (start - earlier_by, end)]
+        return spans
+
+    @property
+    def last_frame_end(self) -> int:
+        """The length of the video that ends with `last_frame`. Extensions go on from there."""
+        return (*self.extends, self.num_frames)[0]
+
+    def sampled_frames(self, shown: int, family: Family) -> int:
+        """Return the length of the shortest chunk that the model can make, and that has `shown` frames."""
+        return max(covering_length(shown, family.grid), family.limits.min_frames, self._frames_for_references(family))
+
+    def _frames_for_references(self, family: Family) -> int:
+        """Return the min length for the reference images: diffusers cuts their mask from the video's."""
+        return 1 if family.image_tokens(self.images) else family.grid.frames_in(max(len(self.reference_images), 1))
+
+    def check_extends(self, family: Family) -> None:
+        if self.extends:
+            as_extendable(self, family)
+        super().check_extends(family)
+
     def check(self, family: Family) -> None:
         super().check(family)
+        if self.mask_video is not None and self.num_frames > family.max_chunk_frames:
+            problem = f"mask_video is for at most {family.max_chunk_frames} frames, and this video has {self.num_frames}"
+            raise InvalidRequestError(problem, field="mask_video", hint=MASK_VIDEO_HINT)
         check_text(self.negative_prompt, family=family, field="negative_prompt")
         if self.sigmas is None:
             check_steps(self.num_inference_steps, family=family)
@@ -140,11 +190,10 @@ class Native(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=True
         for field, maximum in family.max_references.items():
             if (count := len(getattr(self, field))) > maximum:
                 raise InvalidRequestError(f"{field} must be at most {maximum} for {family.name}, got {count}; leave some out", field=field)
-        family.check_images(self._images)
+        family.check_images(self.images)
         if self.last_frame is not None and self.num_frames == 1:
             raise InvalidRequestError("last_frame needs a video, and num_frames is 1; ask for more, or leave it out", field="last_frame")
-        minimum = family.grid.frames_in(max(len(self.reference_images), 1))  # diffusers cuts their mask from the video's
-        if self.num_frames < minimum and not family.image_tokens(self._images):
+        if self.num_frames < (minimum := self._frames_for_references(family)):
             message = f"{len(self.reference_images)} reference_images need num_frames {minimum} or more, got {self.num_frames}"
             raise InvalidRequestError(message, field="reference_images")
         if self.mask is not None and self.mask_video is not None:
@@ -171,7 +220,7 @@ class Native(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=True
             *super().warnings_for(family),
             *warn_of_untrained_levels(self.sigmas, trained=trained, family=family),
             *self._schedule_warnings(family),
-            *family.warn_of_images(self._images),
+            *family.warn_of_images(self.images),
         ]
         for index, footage in enumerate(self.reference_videos):
             warnings += audio_warnings(footage, field=f"reference_videos.{index}")
@@ -208,71 +257,11 @@ class Native(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=True
         return [Loss(drift, field="mask_video")]
 
     @property
-    def _images(self) -> Images:
+    def images(self) -> Images:
+        """The request's media, as a model's encoders get them."""
         first = self.image and self.image.picture
         videos = self.reference_videos or None
         return Images(self.video, first, self.last_frame, self.reference_images, videos, self.reference_sounds or None)
 
-    def _record_encoders(self, steps: PlanBuilder, family: Family, negative: str | None) -> tuple[Ref[Any], Ref[Any] | None]:
-        """Return the encoded prompt, and the encoded media if the model needs any."""
-        (text,) = self.texts(steps, family)
-        images = self._images
-        if tokens := family.image_tokens(images):
-            seen = family.seen_tokens(images)
-            prompt = steps.add("prompt", EncodePromptWithImages(text, negative, images, seen) if seen else EncodePrompt(text, negative))
-            return prompt, steps.add("pictures", EncodeImages(images, tokens))
-        prompt = steps.add("prompt", EncodePrompt(text, negative))
-        if images.first is None and not family.always_encodes:
-            return prompt, None
-        footage = self._footage().get("reference_video")
-        mask = self.mask or self.mask_video
-        encode = EncodeFirstFrame(prompt, images.first, self.video, images.last, footage, mask, images.references, self.show_masked)
-        return prompt, steps.add("first_frame", encode)
-
     def record(self, steps: PlanBuilder, family: Family) -> None:
-        negative = None if family.embeds_guidance else self.effective_negative_prompt
-        prompt, given = self._record_encoders(steps, family, negative)
-        second = None if self.guidance_scale_2 is None else max(self.guidance_scale_2, 1.0)
-        call = Sample(
-            prompt,
-            self.video,
-            num_inference_steps=self.num_inference_steps if self.sigmas is None else len(self.sigmas) - 1,
-            guidance_scale=self.guidance_scale if family.embeds_guidance else max(self.guidance_scale, 1.0),
-            passes=1 if negative is None else 2,
-            seed=self.seed,
-            first_frame=given,
-            loras=self.loras_of("denoiser", family),
-            schedule=Schedule(None if self.sigmas else self.flow_shift, self.sampler, self.sigmas, self.boundary_ratio, second),
-            has_last_frame=self.last_frame is not None,
-            references=len(self.reference_images),
-            control_strength=1.0 if self.reference_video is None else self.reference_video.strength,
-        )
-        if tokens := family.image_tokens(self._images):
-            call = replace(call, references=0, image_tokens=tokens + family.seen_tokens(self._images))
-        partial = PartialGuidance(self.guidance_interval, self.guidance_reuse_after)
-        has_unguided_transformer = call.passes > 1 and second is not None and min(call.scales) <= 1
-        if partial != PartialGuidance() or has_unguided_transformer:
-            priced = replace(partial, passes=family.step_passes(call, partial))
-            call = replace(call, schedule=replace(call.schedule, partial_guidance=priced))
-        if (high_steps := family.high_steps(call.schedule, steps=call.num_inference_steps)) is not None:
-            # Without the other transformer's LoRAs, so that another one of these finds this step in the cache.
-            loras = tuple(use for use in call.loras if family.lora(use.name).noise != "low")
-            call = replace(call, high_steps=high_steps)
-            call = SampleRest(**vars(call), begun=steps.add("draft_high", replace(call, loras=loras)))
-        image = None if self.image is None else given
-        footage = self._footage().get("reference_video")
-        audio = footage if footage is not None and self.has_audio_track and has_readable_audio(footage) else None
-        clips = (steps.add("draft", call),)
-        if family.makes_audio and not self.mute:
-            audio = steps.add("sound", DecodeAudio(clips, self.video))
-        decode = DecodeVideo(clips, self.video, container=self.output_format, sound=audio, picture=image)
-        steps.add("video", replace(decode, kept_frames=self._kept_frames()))
-
-    def _kept_frames(self) -> PreservedFrames | None:
-        """Return what a mask leaves of the clip, unless a strength below 1 lets the model change it. Given images replace whole frames."""
-        mask = self.mask or self.mask_video
-        if mask is None or self.reference_video is None or self.reference_video.strength != 1:
-            return None
-        first = 0 if self.image is None else 1
-        end = self.num_frames - (0 if self.last_frame is None else 1)
-        return PreservedFrames(self.reference_video.footage, ((first, end),), mask)
+        NativeRecorder(self, steps, family).record()

@@ -58,6 +58,9 @@ class OpticalFlow(AsMp4, frozen=True):
         """Return the possible numbers of frames. Motion needs at least two frames."""
         return range(2, super().lengths(family).stop)
 
+    def longer_hint(self, family: Family) -> str | None:
+        return None  # no chunks are sampled
+
     def sizes(self, family: Family) -> Sizes:
         sides = self.sides(family)  # the possible values of both the width and the height
         return Sizes(sides, sides, family.limits.max_pixels)

@@ -36,7 +36,8 @@ def with_preserved_frames(
         yield from chunks
         return
     field = "mask" if isinstance(preserved.mask, InputImage) else "mask_video"  # the request field that errors name
-    masks = None if preserved.mask is None else read_mask(preserved.mask, video, field=field).frames
+    so_far = replace(video, num_frames=start + video.num_frames)
+    masks = None if preserved.mask is None else read_mask(preserved.mask, so_far, field=field).frames
     sources = _read_preserved(preserved, video, start=start)
     for chunk in chunks:
         numbers = range(start, start + chunk.shape[1])  # the numbers of this chunk's frames in the whole video

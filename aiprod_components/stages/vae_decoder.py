@@ -5,6 +5,7 @@ raw frames never fill the memory.
 """
 
 from collections.abc import Iterator
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, cast, overload
 
@@ -13,18 +14,31 @@ from jaxtyping import Float
 from torch import Tensor
 
 from aiprod_components.calls import DecodeTiny, DecodeVideo
-from aiprod_components.calls.decoding import RAW_FRAMES
+from aiprod_components.calls.decoding import RAW_FRAMES, DecodeTail
 from aiprod_components.calls.stream import EncodePart, StreamPart
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.media.output.encoders import Encoder
 from aiprod_components.stages.base import Progress, UnfinishedResult, finish_in_this_thread
 from aiprod_components.stages.preserved_source import with_preserved_frames
+from aiprod_components.stages.splicing import splice_frames, tail_of
 from aiprod_components.stages.tiny_decoder import load_tiny_decoder
 from aiprod_components.stages.video_file import Pixels, collect_frames, make_part, make_video
 from aiprod_components.tensors import Latents
 from aiprod_components.values import Video
 from aiprod_components.watermarks import make_watermark
+
+
+@dataclass(frozen=True)
+class _ChunkProgress:
+    """Reports the progress in the chunk `index` of `count` as that of the whole video, in percent of a chunk."""
+
+    whole: Progress
+    index: int
+    count: int
+
+    def advance(self, done: int, total: int) -> None:
+        self.whole.advance(100 * self.index + 100 * done // total, 100 * self.count)
 
 
 class VideoDecoder:
@@ -55,19 +69,22 @@ class VideoDecoder:
     def compute(self, call: DecodeVideo | EncodePart, progress: Progress) -> UnfinishedResult[Video | StreamPart]:
         """Return a lazy iterator of decoded frames, and the function that encodes them as a file."""
         decode = call.chunk if isinstance(call, EncodePart) else call  # `chunk` is the DecodeVideo call for the part's frames
-        video = decode.video
-        rgb_bytes = 3 * video.num_frames * video.height * video.width
+        rgb_bytes = 3 * sum(chunk.video.pixels for chunk in decode.by_chunk())
         return UnfinishedResult(self.frames(decode, progress), partial(self._encode, call), rgb_bytes)
 
     def _encode(self, call: DecodeVideo | EncodePart, frames: Iterator[Pixels]) -> Any:
         if isinstance(call, EncodePart):
-            return make_part(frames, call, watermark=self._watermark, encoder=self._file_encoder)
+            return make_part(splice_frames(frames, call.chunk.splices), call, watermark=self._watermark, encoder=self._file_encoder)
+        if isinstance(call, DecodeTail):
+            return tail_of(frames, call)
+        frames = splice_frames(frames, call.splices)
         if call.container == RAW_FRAMES:
             return collect_frames(with_preserved_frames(frames, call.kept_frames, call.video), video=call.video)
         return make_video(frames, call, watermark=self._watermark, encoder=self._file_encoder)
 
     def working_bytes(self, call: DecodeVideo | EncodePart) -> float | None:
-        decode = call.chunk if isinstance(call, EncodePart) else call
+        chunks = (call.chunk if isinstance(call, EncodePart) else call).by_chunk()
+        decode = max(chunks, key=lambda chunk: chunk.video.num_frames)
         if self._tiny is not None and isinstance(decode, DecodeTiny):
             return self._tiny.working_bytes(decode.video)
         return self.decoding_bytes(decode)
@@ -77,7 +94,14 @@ class VideoDecoder:
         return None
 
     def frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
-        """Yield decoded frames. A piece counts as done when the consumer asks for the next one."""
+        """Yield decoded frames, also those that splicing leaves out. A piece counts as done when the consumer asks for the next one."""
+        return self._frames_by_chunk(call.by_chunk(), progress) if call.splices else self._frames_at_once(call, progress)
+
+    def _frames_by_chunk(self, chunks: list[DecodeVideo], progress: Progress) -> Iterator[Pixels]:
+        for index, chunk in enumerate(chunks):
+            yield from self._frames_at_once(chunk, _ChunkProgress(progress, index, len(chunks)))
+
+    def _frames_at_once(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
         if not isinstance(call, DecodeTiny):
             return self.vae_frames(call, progress)
         if self._tiny is None:

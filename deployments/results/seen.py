@@ -8,9 +8,9 @@ And even the same weights round differently in another batch, and a sampler magn
 from collections.abc import Container, Iterable
 from typing import Any, cast
 
-from aiprod_components.calls import DecodeAudio, DecodeVideo, Denoise, Refine
+from aiprod_components.calls import DecodeAudio, DecodeVideo, Denoise, Refine, Sample
 from aiprod_components.families.base import Family
-from aiprod_components.pipelines.request.mixins import Chunked
+from aiprod_components.pipelines.request.derived import as_extendable, source_of
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.plan import Plan, Ref
 
@@ -20,12 +20,7 @@ def source_chunks(plan: Plan, request: VideoRequest, family: Family) -> tuple[st
 
     The original video is the one that `request` extends directly. That video may be an extension itself.
     """
-    assert isinstance(request, Chunked), "only such a video is extended"
-    # Only a `Chunked` request can be an extension. Its video is made in chunks, each with its own steps.
-    # To count the original video's chunks, rebuild the original request. `extends` lists the frame counts of all
-    # earlier videos, so its last entry is that of the original video.
-    original = request.model_copy(update={"num_frames": request.extends[-1], "extends": request.extends[:-1]})
-    chunk_count = len(original.spans(family))
+    chunk_count = len(source_of(as_extendable(request, family), family).spans(family))
     # The calls that decode the video and the audio have one input ("clip") per chunk. A clip refers to the step that makes it.
     calls = {step.name: step.call for step in plan.steps}
     decode_call = cast(DecodeVideo, calls[plan.output])
@@ -39,7 +34,7 @@ def needs_sampling(plan: Plan, names: Iterable[str], *, cached: Container[str]) 
     needed = set(names)
     for step in reversed(plan.steps):
         if step.name in needed and step.name not in cached:
-            if isinstance(step.call, Denoise | Refine):
+            if isinstance(step.call, Denoise | Refine | Sample):
                 return True
             needed.update(step.inputs)
     return False

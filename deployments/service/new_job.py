@@ -42,10 +42,15 @@ def new_job(planned: PlannedRequest, *, tenant: str) -> tuple[NewJob, dict[str, 
     if any(loss.field != "size" for loss in planned.losses):
         job = replace(job, shown={**job.shown, IS_PARTIAL: True})
     if planned.extends is not None:
-        job = replace(job, shown={**job.shown, EXTENDED_FROM: planned.extends})
+        job = _as_extension(job, *planned.extends)
     if planned.finishes is not None:
         job = _as_draft_finish(job, planned.plan, *planned.finishes)
     return job, media
+
+
+def _as_extension(job: NewJob, source_id: str, source: Plan) -> NewJob:
+    """Return `job` as an extension, which costs what it adds: a video and its extensions together cost as much as the longest."""
+    return replace(job, shown={**job.shown, EXTENDED_FROM: source_id}, cost=job.cost - cost_of(source))
 
 
 def _as_draft_finish(job: NewJob, plan: Plan, draft_id: str, draft: Plan) -> NewJob:

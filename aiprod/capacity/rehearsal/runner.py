@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, fields, replace
 from functools import cached_property, reduce
-from typing import Any
+from typing import Any, cast
 
 import torch
 
@@ -20,7 +20,7 @@ from aiprod.capacity.rehearsal.operations import Operation
 from aiprod.capacity.sample_requests import grey_file
 from aiprod.capacity.timing.speeds import DEFAULT_BACKEND
 from aiprod_components.calls import DecodeVideo, Denoise, DenoiseAudio, LoraUse, Pause, Refine, Sample
-from aiprod_components.calls.decoding import RAW_FRAMES
+from aiprod_components.calls.decoding import RAW_FRAMES, DecodeTail
 from aiprod_components.calls.plugin_stages import RunPluginStage
 from aiprod_components.calls.skips import Skips
 from aiprod_components.declarations import LATENTS
@@ -34,7 +34,7 @@ from aiprod_components.stage_table import SAMPLING_STAGES, VAE_STAGES
 from aiprod_components.stages import make_stage, stages_of
 from aiprod_components.stages.base import SteppedStage
 from aiprod_components.stages.vae_memory import budget_on_own_gpu, memory_budget_of
-from aiprod_components.tensors import TensorTree
+from aiprod_components.tensors import Tail, TensorTree
 from aiprod_components.values import Video, VideoShape
 
 CPU_SECONDS_PER_PIXEL = 0.06e-6  # CPU time per pixel to encode and store frames with the default encoder (benchmarks/server.md)
@@ -237,7 +237,7 @@ def rehearse(family: Family, call: Call[Any], *, backend: str = DEFAULT_BACKEND)
         if isinstance(short, DecodeVideo):
             for _ in stage.frames(short, NoProgress()):  # nothing is encoded
                 pass
-            made: Any = Video(b"", short.video, "")
+            made: Any = _black_tail(short) if isinstance(short, DecodeTail) else Video(b"", short.video, "")
         elif isinstance(short, Denoise | DenoiseAudio | Refine | Sample):
             made, each_pass = _sample(stage, short, meter)
         else:
@@ -254,8 +254,13 @@ def rehearse(family: Family, call: Call[Any], *, backend: str = DEFAULT_BACKEND)
     weights = loras + (loaded if short.stage == call.stage else _prepare(family, call.stage)[1]).weight_bytes
     placed_loras = min(loras, max(meter.bytes_in_use - loaded.weight_bytes, 0))  # they count as weights
     working = meter.peak_bytes - loaded.weight_bytes - placed_loras
-    pixels = call.video.pixels if isinstance(call, DecodeVideo) and call.container != RAW_FRAMES else 0  # those that it encodes
+    encodes = isinstance(call, DecodeVideo) and not isinstance(call, DecodeTail) and call.container != RAW_FRAMES
+    pixels = cast(DecodeVideo, call).video.pixels if encodes else 0
     return StageNeeds(weights, weights + working, operations, pixels * CPU_SECONDS_PER_PIXEL), made
+
+
+def _black_tail(call: DecodeTail) -> Tail:
+    return Tail(torch.zeros(1, call.num_frames, call.video.height, call.video.width, 3, dtype=torch.uint8, device=CPU))
 
 
 def _sample(stage: SteppedStage[Any, Any, Any], call: Call[Any], meter: Meter) -> tuple[Any, Mapping[Operation, float]]:

@@ -138,7 +138,7 @@ class Sampler:
 
     def _record(self, example: Example, seed: int, loras: Sequence[str]) -> dict[str, Any]:
         """Return the request for a sample, as a client would send it."""
-        video = replace(example.video, num_frames=min(example.video.num_frames, self._family.limits.max_frames))
+        video = replace(example.video, num_frames=min(example.video.num_frames, self._family.max_chunk_frames))
         record: dict[str, Any] = {"prompt": example.caption, "seed": seed, "num_frames": video.num_frames, "frame_rate": video.frame_rate}
         if loras and self._follows:
             assert example.reference_video is not None

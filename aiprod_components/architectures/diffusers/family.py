@@ -492,7 +492,7 @@ def describe_model(
     """Describe a model of a kind. Without a folder requests can be planned, but not run."""
     call = {**kind.call_defaults, **kind.request_defaults}
     video = VideoShape(call.get("num_frames", 1), call["height"], call["width"], kind.frame_rate)
-    return DiffusersFamily(
+    family = DiffusersFamily(
         name=name,
         title=f"{kind.title}: {title_of(folder)}, {options.precision}",
         licence=kind.licence,
@@ -519,6 +519,7 @@ def describe_model(
         options=options,
         parts=parts,
     )
+    return family.chained_by_frames(overlap=kind.given_latents)
 
 
 def _published_tables(title: str, call: Sample, *, blocks: int) -> tuple[Magnitudes, ...]:

@@ -48,7 +48,8 @@ class ModelKind:
     # The size of the weights in FP8, as a fraction of their size in BF16: (text encoders, transformers).
     # It can exceed 0.5, because some layers are not quantized.
     float8_fractions: tuple[float, float]
-    max_frames: int = 1
+    max_frames: int = 1  # in one pass; a longer video is made in chunks
+    given_latents: int = 1  # how many latent frames a chunk takes from the previous one, if the model takes a first frame
     min_frames: int = 1
     min_steps: int = 1
     frame_rate: float = 24.0  # the frame rate of the videos that the model was trained on
@@ -214,6 +215,7 @@ FROM_TEXT: tuple[ModelKind, ...] = (
         title="Wan VACE",
         call_overrides={"num_inference_steps": 30},
         image_pipeline=WAN_VACE,
+        given_latents=3,
         accepted_fields=RARE_FIELDS,
         prompt_pipeline=WAN,
     ),

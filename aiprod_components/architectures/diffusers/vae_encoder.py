@@ -25,8 +25,8 @@ from aiprod_components.media.mask_meaning import MIN_SELECTED_WEIGHT
 from aiprod_components.media.masks import read_mask
 from aiprod_components.media.output.technical_check import cells_of
 from aiprod_components.stages.base import Progress
-from aiprod_components.tensors import TensorTree
-from aiprod_components.values import Footage, InputImage, VideoShape
+from aiprod_components.tensors import Tail, TensorTree
+from aiprod_components.values import Footage, InputImage, Video, VideoShape
 
 # Wan VACE is a video editing model. It takes a video, a mask of the pixels to generate, and reference images.
 GREY = 128  # the pixel value that VACE reads as "unknown"
@@ -87,14 +87,16 @@ class DiffusersVAEEncoder:
         return encoding_bytes(self._vae, video, frames=self._family.grid.shape_of(video)[1])
 
     def prepare(self, call: EncodeFirstFrame, progress: Progress) -> PreparedMedia:
-        first, last = (None if each is None else _frame(as_image(each), call.video) for each in (call.picture, call.last))
+        beginning = _first_frames(call)
+        first = beginning[0] if beginning else None
+        last = None if call.last is None else _frame(call.last, call.video)
         if not self._family.always_encodes:
             return PreparedMedia(call, first, last)
         references: list[Tensor] = []
         for image in call.references:
             progress.advance(0, 1)
             references.append(self._processor.preprocess(_reference(image, call.video)))
-        frames, masks = _read_for_vace(call, first, last, progress)
+        frames, masks = _read_for_vace(call, beginning, last, progress)
         return PreparedMedia(call, first, last, frames, masks, references)
 
     def run(self, call: EncodeFirstFrame | PreparedMedia, progress: Progress) -> TensorTree:
@@ -126,27 +128,35 @@ class DiffusersVAEEncoder:
 def _certain_repeats(call: EncodeFirstFrame) -> list[bool]:
     """Return for each frame but the first whether it equals the one before, whatever the given images show."""
     is_still = not any(isinstance(each, Footage) for each in (call.footage, call.mask))
-    changes = {frame for frame, image in ((1, call.picture), (call.video.num_frames - 1, call.last)) if image is not None}
+    given_frames = call.picture.pixels.shape[1] if isinstance(call.picture, Tail) else int(call.picture is not None)
+    changes = {*range(1, given_frames + 1), *(() if call.last is None else (call.video.num_frames - 1,))}
     return [is_still and frame not in changes for frame in range(1, call.video.num_frames)]
 
 
+def _first_frames(call: EncodeFirstFrame) -> list[Image.Image]:
+    """Return the frames that the video begins with: none, an image, or the end of the previous chunk."""
+    if isinstance(call.picture, Tail):
+        return [Image.fromarray(frame) for frame in call.picture.pixels[0].numpy()]
+    return [] if call.picture is None else [_frame(as_image(cast("InputImage | Video", call.picture)), call.video)]
+
+
 def _read_for_vace(
-    call: EncodeFirstFrame, first: Image.Image | None, last: Image.Image | None, progress: Progress
+    call: EncodeFirstFrame, beginning: Sequence[Image.Image], last: Image.Image | None, progress: Progress
 ) -> tuple[list[Tensor], list[Tensor]]:
-    """Return frames and masks. VACE makes what is white in a mask, and keeps what is black, as the first and the last frame."""
-    if call.footage is None and first is None and last is None:
+    """Return frames and masks. VACE makes what is white in a mask, and keeps what is black, as the given frames."""
+    if call.footage is None and not beginning and last is None:
         return [], []
     video = call.video
     masks = _masks(call.mask, video, progress)
     if call.footage is None:
         frames = [torch.full((video.height, video.width, 3), GREY, dtype=torch.uint8)] * video.num_frames
     else:
-        frames = list(torch.from_numpy(_frames(call.footage, video, progress)))
+        frames = list(torch.from_numpy(_frames(call.footage, video, progress, start=call.start)))
         if call.mask is not None and not call.shows_masked:
             # VACE follows what lies under the mask as a control, so it would draw again what is to go.
             for frame, mask in zip(frames, masks, strict=True):
                 frame.masked_fill_(mask.bool(), GREY)
-    for index, given_frame in ((0, first), (-1, last)):
+    for index, given_frame in (*enumerate(beginning), (-1, last)):
         if given_frame is not None:
             frames[index] = _as_tensor(given_frame)
             masks[index] = torch.zeros_like(masks[index])
@@ -179,8 +189,8 @@ def _frame(image: InputImage, video: VideoShape) -> Image.Image:
     return Image.fromarray(read_image(image, height=video.height, width=video.width)[0, 0])
 
 
-def _frames(footage: Footage, video: VideoShape, progress: Progress) -> UInt8[np.ndarray, "T H W 3"]:
-    return read_footage(footage, **asdict(video), holds_last=True, watch=lambda: progress.advance(0, 1))[0]
+def _frames(footage: Footage, video: VideoShape, progress: Progress, *, start: int) -> UInt8[np.ndarray, "T H W 3"]:
+    return read_footage(footage, **asdict(video), start=start, holds_last=True, watch=lambda: progress.advance(0, 1))[0]
 
 
 def _reference(image: InputImage, video: VideoShape) -> Image.Image:

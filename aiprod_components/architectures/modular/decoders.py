@@ -20,6 +20,7 @@ from aiprod_components.models.tile_choice import WORKSPACE_FACTOR
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.distributed.rank_group import Ranks
 from aiprod_components.stages.frame_memory import to_host
+from aiprod_components.stages.splicing import splice_audio
 from aiprod_components.stages.video_file import FRAMES_PER_COPY, Pixels
 from aiprod_components.tensors import TensorTree, Waveform
 
@@ -91,7 +92,9 @@ class ModularAudioDecoder:
         self._blocks = StageBlocks(family, "audio_decoder", load_networks(family, "audio_decoder", device=device))
 
     def run(self, call: DecodeAudio, progress: Progress) -> Waveform:
-        (clip,) = call.clips
-        made = self._blocks.run(cast(TensorTree, clip).open(self._device))
-        progress.advance(1, 1)
-        return Waveform(made["audio"].cpu().contiguous(), self._sample_rate)
+        chunks: list[Waveform] = []
+        for clip in call.clips:
+            made = self._blocks.run(cast(TensorTree, clip).open(self._device))
+            chunks.append(Waveform(made["audio"].cpu().contiguous(), self._sample_rate))
+            progress.advance(len(chunks), len(call.clips))
+        return splice_audio(chunks, call.splices, frame_rate=call.video.frame_rate) if call.splices else chunks[0]

@@ -29,7 +29,7 @@ from aiprod_components.media.footage import read_footage
 from aiprod_components.media.images import as_image, guess_pixels, read_image, read_whole_image
 from aiprod_components.media.output.technical_check import cells_of
 from aiprod_components.stages.base import Progress
-from aiprod_components.tensors import TensorTree
+from aiprod_components.tensors import Tail, TensorTree
 from aiprod_components.values import Footage, InputAudio
 
 Encode = EncodePrompt | EncodeImages
@@ -98,6 +98,8 @@ class _Encoder:
     def _read(self, images: Images, watch: ReportProgress) -> DecodedMedia:
         def frame(given: Any) -> Image.Image:
             watch()
+            if isinstance(given, Tail):
+                return Image.fromarray(given.pixels[0, -1].numpy())
             return Image.fromarray(read_image(as_image(given), height=images.video.height, width=images.video.width)[0, 0])
 
         first, last = (None if each is None else frame(each) for each in (images.first, images.last))

@@ -75,7 +75,7 @@ def make(name: str, weights: str, options: ModularOptions) -> ModularFamily:
         settings={key: value for key, value in index.items() if isinstance(value, int | float)},
         text_folder=text_folder,
         text_hub=None if options.text_model is None else find_name(options.text_model),
-    )
+    ).chained_by_frames(overlap=1)
     if family.is_gguf("transformer"):
         raise CheckpointError(f"transformer {options.transformer} is GGUF, which is not read for {kind.title}; name a .safetensors file")
     with checkpoint_errors(folder):

@@ -61,6 +61,16 @@ class Chunk:
         """Return the name of a plan step for this chunk: STEP for the first chunk, STEP_2 for the second, and so on."""
         return step if self.index == 0 else f"{step}_{self.index + 1}"
 
+    def seed(self, of_video: int, letter: str = "") -> int:
+        """Return the seed of this chunk's noise, or with a `letter` that of a further draft.
+
+        It is a hash, since seed + 1 would repeat the first chunk of the next seed's video.
+        """
+        if self.index == 0 and not letter:
+            return of_video
+        digest = hashlib.sha256(f"{of_video}:{self.index}{letter}".encode()).digest()
+        return int.from_bytes(digest[:8], "little") % (MAX_SEED + 1)
+
     def shows(self, frame: int) -> bool:
         """Return whether this chunk contains a frame, which is counted from the start of the whole video."""
         return self.start <= frame < self.start + self.video.num_frames
@@ -227,7 +237,7 @@ class ChunkRecorder:
 
     def _denoise(self, target: StageChunk, stage1: Stage1, given: Conditioning) -> Ref["Latents"]:
         chunk = target.chunk
-        sampling = stage1.sampling(target.video, self._seed(chunk))
+        sampling = stage1.sampling(target.video, chunk.seed(self._request.seed))
         loras = self._with_own_camera(stage1.loras, chunk)
         call = Denoise(self._prompts[chunk.index], target.video, sampling, given.pins, given.guides, loras, given.audio_pins)
         draft = self._steps.add(chunk.name("draft"), call)
@@ -246,7 +256,7 @@ class ChunkRecorder:
         """Add further drafts, each from other noise, and the choice of the best. If even that is not good enough, one more is made."""
 
         def again(letter: str) -> Denoise:
-            return replace(call, sampling=replace(call.sampling, seed=self._seed(chunk, letter)))
+            return replace(call, sampling=replace(call.sampling, seed=chunk.seed(self._request.seed, letter)))
 
         def best(step: str, *drafts: Ref["Latents"]) -> Ref["Latents"]:
             if self._family.has_reward:
@@ -262,7 +272,7 @@ class ChunkRecorder:
         return best("best_again", chosen, last)
 
     def _refine(self, chunk: Chunk, prompt: Ref["PromptEmbeds"], doubled: Ref["Latents"], given: Conditioning) -> Ref["Latents"]:
-        sampling = Sampling(self._family.sampling.refinement_sigmas, Guidance(), self._seed(chunk))
+        sampling = Sampling(self._family.sampling.refinement_sigmas, Guidance(), chunk.seed(self._request.seed))
         loras = self._by_chunk[chunk.index].loras_of("refiner", self._family)
         call = Refine(prompt, doubled, chunk.video, sampling, given.pins, given.guides, loras, given.audio_pins)
         return self._steps.add(chunk.name("refined"), call)
@@ -318,16 +328,6 @@ class ChunkRecorder:
             found.append((length, max(end - start, 0)))
             end = start + length
         return found
-
-    def _seed(self, chunk: Chunk, letter: str = "") -> int:
-        """The seed of the noise of a chunk, and of its further drafts.
-
-        It is a hash, since seed + 1 would repeat the first chunk of the next seed's video.
-        """
-        if chunk.index == 0 and not letter:
-            return self._request.seed
-        digest = hashlib.sha256(f"{self._request.seed}:{chunk.index}{letter}".encode()).digest()
-        return int.from_bytes(digest[:8], "little") % (MAX_SEED + 1)
 
     def _decode_audio(self, clips: list[Ref["Latents"]]) -> AudioSource:
         if not self._family.makes_audio:

@@ -5,9 +5,11 @@ it is finished. The plan's other steps do not change, so the final file is the s
 """
 
 from dataclasses import replace
+from itertools import accumulate
 from typing import Any, cast
 
 from aiprod_components.calls import DecodeAudio, DecodeTiny, DecodeVideo, Refine
+from aiprod_components.calls.decoding import DecodeTail
 from aiprod_components.calls.stream import EncodePart, EncodeTinyPart
 from aiprod_components.plan import Plan, Ref, Step
 from aiprod_components.values import NPY
@@ -27,41 +29,57 @@ def with_stream_parts(plan: Plan) -> Plan:
     whole_audio = calls[video.sound.step] if isinstance(video.sound, Ref) else None
     encode = EncodeTinyPart if isinstance(video, DecodeTiny) else EncodePart
     steps = list(plan.steps)
-    start_frames = [0]  # each chunk's first frame in the whole video
+    # Each clip refers to the step that makes it, whose call has the chunk's shape. It need not be a `Refine`.
+    shapes = [cast(Refine, calls[cast(Ref[Any], clip).step]).video for clip in video.clips]
+    overlaps = [0, *[video.overlap] * (len(shapes) - 1)]  # how many first frames of each chunk repeat the previous one
+    if video.splices:
+        shapes = [replace(video.video, num_frames=splice.end) for splice in video.splices]
+        overlaps = [splice.overlap for splice in video.splices]
+    # The frame of the whole video that follows each chunk, and the one at which each begins.
+    ends = list(accumulate(shape.num_frames - overlap for shape, overlap in zip(shapes, overlaps, strict=True)))
+    starts = [end - shape.num_frames for end, shape in zip(ends, shapes, strict=True)]
     for number, clip in enumerate(video.clips):
-        # `clip` refers to the step that makes this chunk. That step's call has the chunk's shape in its field `video`.
-        # The call need not be a `Refine`; the cast only satisfies the type checker.
-        shape = cast(Refine, calls[cast(Ref[Any], clip).step]).video
         name = f"part_{number + 1}"
         audio = video.sound
         audio_start = 0.0
         if isinstance(whole_audio, DecodeAudio):
             # Decode this chunk's audio together with the previous chunk's audio. Decoded alone, it would start with a click.
             previous = max(number - 1, 0)  # chunk 0 has no previous chunk, and is decoded alone
-            both_chunks = replace(shape, num_frames=start_frames[number] + shape.num_frames - start_frames[previous])
-            # `heard` tells for each chunk how many of its first audio latents repeat the chunk before it. The decoder drops
-            # these latents. The earlier of the two chunks begins this audio, so it drops none.
-            repeated_latents = (0, *whole_audio.heard[previous + 1 : number + 1])
-            decode = DecodeAudio(whole_audio.clips[previous : number + 1], both_chunks, repeated_latents)
+            decode = _audio_of_chunks(whole_audio, previous, number, num_frames=ends[number] - starts[previous])
             steps.append(Step(f"{name}_sound", decode))
             audio = Ref[Any](f"{name}_sound")
-            # The time in the whole video, in seconds, at which this decoded audio begins.
-            audio_start = plan.grid.audio_latent(start_frames[previous], frame_rate=shape.frame_rate) / plan.grid.audio_rate
+            audio_start = starts[previous] / video.video.frame_rate  # in the whole video, in seconds
+            if not video.splices:  # the audio of such a chunk begins at a whole latent
+                audio_start = plan.grid.audio_latent(starts[previous], frame_rate=video.video.frame_rate) / plan.grid.audio_rate
         # Build a decoding call of the same class as the whole video's call, but for this chunk alone.
-        chunk = type(video)((clip,), shape, sound=audio, decoded=video.decoded[number : number + 1])
+        chunk = type(video)((clip,), shapes[number], sound=audio, decoded=video.decoded[number : number + 1])
         chunk = replace(chunk, kept_frames=video.kept_frames, kept_audio=video.kept_audio)
-        # The frames that overlap the previous chunk are left out of this part. If an earlier step has decoded the chunk
-        # (`chunk.decoded`), that step has dropped those frames already.
-        repeated = video.overlap if number else 0
+        if video.splices:
+            splice = replace(video.splices[number], previous=_tail_before(plan, number, chunks=len(shapes)))
+            chunk = replace(chunk, video=replace(chunk.video, num_frames=splice.end - splice.overlap), splices=(splice,))
+        # The frames that overlap the previous chunk are left out of this part. An earlier step that has decoded the chunk
+        # (`chunk.decoded`) has dropped them already, and so does a splice.
         part = encode(
             number=number,
             chunk=chunk,
-            start=start_frames[number] + repeated,
-            repeated=0 if chunk.decoded else repeated,
+            start=starts[number] + overlaps[number],
+            repeated=0 if chunk.decoded or chunk.splices else overlaps[number],
             audio_start=audio_start,
             is_last=clip == video.clips[-1],
         )
         steps.append(Step(name, part, is_side_effect=True))
-        start_frames.append(start_frames[number] + shape.num_frames - video.overlap)
     # A plan's output is its last step without `is_side_effect`, so the video goes last.
     return replace(plan, steps=tuple(sorted(steps, key=lambda step: step.name == plan.output)))
+
+
+def _audio_of_chunks(whole: DecodeAudio, first: int, last: int, *, num_frames: int) -> DecodeAudio:
+    """Return the call that decodes the audio of some chunks. The first of them begins that audio, so it repeats nothing."""
+    later = slice(first + 1, last + 1)
+    call = DecodeAudio(whole.clips[first : last + 1], replace(whole.video, num_frames=num_frames), (0, *whole.heard[later]))
+    return replace(call, splices=(replace(whole.splices[first], overlap=0), *whole.splices[later])) if whole.splices else call
+
+
+def _tail_before(plan: Plan, number: int, *, chunks: int) -> Ref[Any] | None:
+    """Return the frames that a chunk of the plan's video begins with. A plugin's pipeline may have made other long clips before."""
+    tails = [Ref[Any](step.name) for step in plan.steps if isinstance(step.call, DecodeTail)]
+    return tails[number - chunks] if number else None

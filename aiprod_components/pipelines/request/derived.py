@@ -7,16 +7,27 @@ earlier video, so their results come from the result cache.
 """
 
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.families.base import Family
+from aiprod_components.families.base import UNCHAINED, Family
 from aiprod_components.pipelines.request.field_errors import validated
-from aiprod_components.pipelines.request.mixins import Chunked
-from aiprod_components.pipelines.request.video_request import VideoRequest, check_text
+from aiprod_components.pipelines.request.mixins import Extendable
+from aiprod_components.pipelines.request.video_request import CHAINING_HINT, VideoRequest, check_text
 
 
 def remix_request(request: VideoRequest, *, prompt: str) -> VideoRequest:
     """Return the request with another prompt for all chunks. Raises InvalidRequestError for an invalid prompt."""
     unchanged = {name: value for name, value in request if name != "next_prompts"}
     return validated(type(request), unchanged | {"prompt": prompt})
+
+
+def as_extendable(request: VideoRequest, family: Family) -> Extendable:
+    """Return the request if its video can be extended. Raises InvalidRequestError."""
+    if not request.has_frames:  # the result has no frames, only audio
+        raise InvalidRequestError("extends: an audio file cannot be extended; ask for a longer one with the same seed", field="extends")
+    if family.chaining == UNCHAINED:
+        raise InvalidRequestError(f"extends: {family.name} cannot continue a video", field="extends", hint=CHAINING_HINT)
+    if not isinstance(request, Extendable):
+        raise InvalidRequestError(f"extends: a video of {request.pipeline} cannot be extended; ask for a longer one", field="extends")
+    return request
 
 
 def extend_request(request: VideoRequest, *, prompt: str, num_frames: int, family: Family) -> VideoRequest:
@@ -28,10 +39,7 @@ def extend_request(request: VideoRequest, *, prompt: str, num_frames: int, famil
     Raises InvalidRequestError if the rounding leaves no frames, if the video would be too long, or for an invalid
     prompt.
     """
-    if not request.has_frames:  # the result is only audio
-        raise InvalidRequestError("extends: an audio file cannot be extended; ask for a longer one with the same seed", field="extends")
-    if not isinstance(request, Chunked):
-        raise InvalidRequestError(f"extends: a video of {request.pipeline} cannot be extended; ask for a longer one", field="extends")
+    request = as_extendable(request, family)
     prompt = remix_request(request, prompt=prompt).prompt  # validates the prompt, which `model_copy` below would not do
     check_text(prompt, family=family, field="prompt")
     added_frames = num_frames - num_frames % family.grid.time
@@ -44,6 +52,13 @@ def extend_request(request: VideoRequest, *, prompt: str, num_frames: int, famil
     longer = {"num_frames": request.num_frames + added_frames, "extends": (*request.extends, request.num_frames), "output_format": "mp4"}
     # The existing chunks keep their prompts, and the added frames get the new prompt.
     return request.model_copy(update=longer | {"next_prompts": (*request.chunk_prompts(family)[1:], prompt)})
+
+
+def source_of(extension: Extendable, family: Family) -> Extendable:
+    """Return the request of the video that an extension continues directly."""
+    *earlier, num_frames = extension.extends
+    source = extension.model_copy(update={"num_frames": num_frames, "extends": tuple(earlier)})
+    return source.model_copy(update={"next_prompts": extension.next_prompts[: len(source.spans(family)) - 1]})
 
 
 def _length_error_message(num_frames: int, *, max_added: int, request: VideoRequest, family: Family) -> str:

@@ -253,10 +253,9 @@ class WithDraft(Sized, frozen=True):
         return as_draft(plan, family) if self.draft else plan
 
 
-class Chunked(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=True):
-    """The base of pipelines that `ChunkRecorder` plans: videos of any length, chosen from several drafts."""
+class Extendable(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=True):
+    """The base of pipelines that make a long video in chunks, each of which continues the one before."""
 
-    double_frame_rate: bool = Field(default=False, description="Insert a frame between every two: same duration, twice the frame rate.")
     next_prompts: tuple[Prompt, ...] = Field(
         default=(), description="Prompts for the later chunks of a long video. The last one applies to the end."
     )
@@ -264,36 +263,16 @@ class Chunked(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=Tru
         default=(),
         description="Lengths in frames of the videos that this one extends, shortest first. Their frames are kept. Set for extensions.",
     )
-    best_of: int = Field(
-        default=1,
-        ge=1,
-        le=MAX_DRAFTS,
-        description="Number of candidates, each from other noise. The model judges them, and finishes only the best.",
-    )
-    quality_threshold: float | None = Field(
-        default=None,
-        gt=0,
-        le=1,
-        allow_inf_nan=False,
-        description="Make one more candidate if none has this score. The best is finished anyway; a finding says if it scores lower.",
-    )
 
     @property
     def prompts(self) -> tuple[str, ...]:
         return self.prompt, *self.next_prompts
 
-    @property
-    def finished_video(self) -> VideoShape:
-        return at_double_rate(self.video) if self.double_frame_rate else self.video
-
     def check(self, family: Family) -> None:
         super().check(family)
         for text in self.next_prompts:
             check_text(text, family=family, field="next_prompts")
-        self._check_extends(family)
-        if self.draft and (self.best_of > 1 or self.quality_threshold is not None):
-            other = "best_of" if self.best_of > 1 else "quality_threshold"
-            raise InvalidRequestError(f"draft lets you choose, and {other} lets the model; leave one of them out", field="draft")
+        self.check_extends(family)
         chunks = len(self.spans(family))
         if len(self.next_prompts) > chunks - 1:
             raise InvalidRequestError(
@@ -301,25 +280,14 @@ class Chunked(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=Tru
                 f"got {len(self.next_prompts)}",
                 field="next_prompts",
             )
-        if self.double_frame_rate and not family.has(TEMPORAL_UPSAMPLER):
-            raise InvalidRequestError(
-                f"double_frame_rate needs weights that {family.name} has not; leave it out", field="double_frame_rate"
-            )
-        if self.double_frame_rate and self.num_frames == 1:
-            raise InvalidRequestError("double_frame_rate needs frames to put one between, and num_frames is 1", field="double_frame_rate")
 
-    def _check_extends(self, family: Family) -> None:
-        minimum = family.grid.frames_in(family.chaining.overlap)
+    def check_extends(self, family: Family) -> None:
+        """Raise InvalidRequestError unless `extends` has the lengths of videos that this one can begin with."""
+        shortest = family.grid.frames_in(1)
         for length, longer in pairwise((*self.extends, self.num_frames)):
-            if length < minimum:
+            if not shortest <= length < longer or (length - shortest) % family.grid.time:
                 raise InvalidRequestError(
-                    f"extends: an extension needs the last {minimum} frames of its source, which has only {length}; "
-                    f"choose one of {minimum} frames or more",
-                    field="extends",
-                )
-            if length >= longer or (length - 1) % family.grid.time:
-                raise InvalidRequestError(
-                    f"extends must be lengths of 1 + a multiple of {family.grid.time} that rise to less than num_frames "
+                    f"extends must be lengths of {shortest} + a multiple of {family.grid.time} that rise to less than num_frames "
                     f"{self.num_frames}, got {', '.join(map(str, self.extends))}",
                     field="extends",
                 )
@@ -345,6 +313,51 @@ class Chunked(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=Tru
     def chunk_prompts(self, family: Family) -> list[str]:
         """Return `prompt`, then `next_prompts` in order. The last one applies until the end."""
         return [self.prompts[min(index, len(self.next_prompts))] for index in range(len(self.spans(family)))]
+
+
+class Chunked(Extendable, frozen=True):
+    """The base of pipelines that `ChunkRecorder` plans: videos of any length, chosen from several drafts."""
+
+    double_frame_rate: bool = Field(default=False, description="Insert a frame between every two: same duration, twice the frame rate.")
+    best_of: int = Field(
+        default=1,
+        ge=1,
+        le=MAX_DRAFTS,
+        description="Number of candidates, each from other noise. The model judges them, and finishes only the best.",
+    )
+    quality_threshold: float | None = Field(
+        default=None,
+        gt=0,
+        le=1,
+        allow_inf_nan=False,
+        description="Make one more candidate if none has this score. The best is finished anyway; a finding says if it scores lower.",
+    )
+
+    @property
+    def finished_video(self) -> VideoShape:
+        return at_double_rate(self.video) if self.double_frame_rate else self.video
+
+    def check(self, family: Family) -> None:
+        super().check(family)
+        if self.draft and (self.best_of > 1 or self.quality_threshold is not None):
+            other = "best_of" if self.best_of > 1 else "quality_threshold"
+            raise InvalidRequestError(f"draft lets you choose, and {other} lets the model; leave one of them out", field="draft")
+        if self.double_frame_rate and not family.has(TEMPORAL_UPSAMPLER):
+            raise InvalidRequestError(
+                f"double_frame_rate needs weights that {family.name} has not; leave it out", field="double_frame_rate"
+            )
+        if self.double_frame_rate and self.num_frames == 1:
+            raise InvalidRequestError("double_frame_rate needs frames to put one between, and num_frames is 1", field="double_frame_rate")
+
+    def check_extends(self, family: Family) -> None:
+        minimum = family.grid.frames_in(family.chaining.overlap)
+        if (length := min(self.extends, default=minimum)) < minimum:
+            raise InvalidRequestError(
+                f"extends: an extension needs the last {minimum} frames of its source, which has only {length}; "
+                f"choose one of {minimum} frames or more",
+                field="extends",
+            )
+        super().check_extends(family)
 
 
 class Upscaled(Chunked, frozen=True):

@@ -12,13 +12,18 @@ from typing import Any, ClassVar, Self
 from pydantic import BaseModel, ConfigDict, Field, TypeAdapter, ValidationError
 
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.families.base import REFINING_STAGES, Family, listing_loras_once
+from aiprod_components.families.base import REFINING_STAGES, UNCHAINED, Family, listing_loras_once
 from aiprod_components.pipelines.request.field_types import FrameRate, Prompt
 from aiprod_components.pipelines.request.nearest_sizes import OPENAI_SIZES, Size, Sizes, nearest
 from aiprod_components.plan import Plan, PlanBuilder
 from aiprod_components.values import Footage, InputAudio, InputImage, VideoShape
 
 MAX_SEED = 2**63 - 1
+
+# The way out for a request that needs a video in several chunks, from a model that cannot continue one.
+CHAINING_HINT = (
+    "for longer videos name a model that continues from its last frame, such as Wan 2.2 5B, Wan's I2V or VACE, MiniMax-H3 or LTX-2"
+)
 
 MediaByField = dict[str, InputImage | Footage]  # uploads by the name of their request field
 
@@ -134,6 +139,11 @@ class VideoRequest(BaseModel, frozen=True):
         maximum = min(family.limits.max_frames, int(family.limits.max_seconds * self.frame_rate + 1e-6))
         return range(minimum, max(maximum, minimum) + 1, family.grid.time)
 
+    def longer_hint(self, family: Family) -> str | None:
+        """Return how to get a video that is longer than `lengths` allows, if another model or request would make one."""
+        is_one_chunk = self.has_frames and family.chaining == UNCHAINED and family.limits.max_frames > 1
+        return CHAINING_HINT if is_one_chunk else None
+
     def sides(self, family: Family) -> range:
         """The heights and widths that this pipeline can make."""
         multiple = self.space_multiple * family.grid.space
@@ -217,6 +227,8 @@ class VideoRequest(BaseModel, frozen=True):
         except InvalidRequestError as error:
             if error.field == "num_frames":
                 way_out = f"nearest is {nearest(self.num_frames, self.lengths(family))}"
+                if self.num_frames > family.limits.max_frames and (hint := self.longer_hint(family)):
+                    way_out += f"; {hint}"
             else:
                 video = self.video
                 width, height = self.sizes(family).nearest(max(video.width, 1), max(video.height, 1))

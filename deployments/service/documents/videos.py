@@ -16,7 +16,7 @@ from pydantic import Field
 
 from aiprod_components.errors import CancelledError
 from aiprod_components.pipelines.features.drafts import draft_shape
-from aiprod_components.pipelines.request.mixins import Chunked, WithDraft
+from aiprod_components.pipelines.request.mixins import Extendable, WithDraft
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.plan import Plan
 from aiprod_components.values import VideoShape
@@ -181,7 +181,7 @@ def describe_request(request: VideoRequest, plan: Plan, *, warnings: Sequence[st
     is_draft = isinstance(request, WithDraft) and request.draft
     video = plan.shape or (draft_shape(plan) if is_draft else request.finished_video)
     return {
-        "prompt": request.prompts[-1] if isinstance(request, Chunked) and request.extends else request.prompt,
+        "prompt": request.prompts[-1] if isinstance(request, Extendable) and request.extends else request.prompt,
         "seconds": _length(video),
         "size": f"{video.width}x{video.height}" if request.has_frames else None,
         "num_frames": video.num_frames,

@@ -9,7 +9,8 @@ from pydantic import BaseModel, Field
 
 from aiprod_components.errors import InvalidRequestError, MissingArtifactError, NotFoundError, shown
 from aiprod_components.families.base import Family
-from aiprod_components.pipelines.request.derived import extend_request, remix_request
+from aiprod_components.pipelines.features.first_frame import plan_video
+from aiprod_components.pipelines.request.derived import as_extendable, extend_request, remix_request, source_of
 from aiprod_components.pipelines.request.field_errors import validated
 from aiprod_components.pipelines.request.nearest_sizes import nearest
 from aiprod_components.pipelines.request.storage import PLUGINS
@@ -114,7 +115,7 @@ class DerivedRequests:
         fields = _validate(ExtensionFields, body)
 
         def extend(request: VideoRequest, family: Family) -> RequestWithWarnings:
-            rate = request.frame_rate
+            rate = as_extendable(request, family).frame_rate
             step = family.grid.time
             frames_left = family.limits.max_frames - request.num_frames
             possible = range(step, frames_left + 1, step)
@@ -128,7 +129,9 @@ class DerivedRequests:
             with client_names({"num_frames": "seconds"}):
                 return extend_request(request, prompt=fields.prompt, num_frames=num_frames, family=family), warnings
 
-        return replace(self._plan(source, fields, extend), extends=source.id)
+        planned = self._plan(source, fields, extend)
+        begun = source_of(as_extendable(planned.request, planned.family), planned.family)
+        return replace(planned, extends=(source.id, plan_video(begun, family=planned.family, families=self._reader.families)))
 
     def edit_body(self, source: Job, body: Body) -> Body:
         """Return the body of a request whose reference video is the source."""

@@ -145,7 +145,7 @@ class VideoFields(JobFields):
 class PlannedRequest:
     """A validated request with its plan, the options of its job, and the warnings for its client.
 
-    If the request finishes a draft, `finishes` has the draft's id and plan.
+    If the request finishes a draft, `finishes` has the draft's id and plan. If it extends a video, `extends` has that video's.
     `losses` has the warnings that say that a part of the input was not used.
     """
 
@@ -157,7 +157,7 @@ class PlannedRequest:
     warnings: tuple[str, ...] = ()
     stream: bool = False
     finishes: tuple[str, Plan] | None = None
-    extends: str | None = None  # the id of the video that it begins with
+    extends: tuple[str, Plan] | None = None
     user: str | None = None
     metadata: Mapping[str, str] | None = None
     deadline_seconds: float | None = None
@@ -605,7 +605,8 @@ def _fit(request: VideoRequest, validated_fields: VideoFields, *, family: Family
     lengths = request.lengths(family)
     if seconds is not None and request.num_frames >= lengths.stop:
         longest = math.floor(100 * lengths[-1] / rate) / 100
-        raise InvalidRequestError(f"seconds must be at most {longest:g} at {rate:g} fps, got {seconds:g}", field="seconds")
+        problem = f"seconds must be at most {longest:g} at {rate:g} fps, got {seconds:g}"
+        raise InvalidRequestError(problem, field="seconds", hint=request.longer_hint(family))
     fitted = request.fitted(family, frames=None if seconds is None else seconds * rate)
     changes: list[FieldChange] = []
     if seconds is not None:

@@ -24,6 +24,7 @@ from tests.support.parameters import rotate
 from tests.support.single_files import write_scaled
 
 # These say nothing of the frames, or need a second model. tests/quick/deployments/api, test_refusals.py and test_on_serve.py have them.
+# `next_prompts` needs several chunks, which test_chained_videos.py has.
 ELSEWHERE = {
     "model",
     "pipeline",
@@ -41,6 +42,7 @@ ELSEWHERE = {
     "enhance_prompt",
     "acceleration",
     "first_frame_model",
+    "next_prompts",
     "camera",
     "fps",
 }
@@ -190,7 +192,7 @@ def test_the_widest_the_tallest_and_the_longest_video_are_made(name, folder_of, 
     served = Served(with_all_positions(folder_of(name), tmp_path))
     limits, (width, height) = served.family.limits, longest_sides(served)
     base = base_of(served) | {"num_inference_steps": limits.min_steps, "num_frames": limits.min_frames, "strict": True}
-    ends = [{"size": f"{width}x{served.side}"}, {"size": f"{served.side}x{height}"}, {"num_frames": limits.max_frames}]
+    ends = [{"size": f"{width}x{served.side}"}, {"size": f"{served.side}x{height}"}, {"num_frames": served.family.max_chunk_frames}]
     for end in (*ends, {"num_inference_steps": limits.max_steps}):
         asked = served.read(**base | end)
         assert run_plan(asked.plan, stages=served.stages).shape == asked.request.video
@@ -202,5 +204,5 @@ def test_the_largest_video_passes_all_stages_on_the_meta_device(name, folder_of,
     served = Served(with_all_positions(folder_of(name), tmp_path))
     limits, step, (width, height) = served.family.limits, served.family.grid.space, longest_sides(served)
     size = f"{width}x{min(limits.max_pixels // width // step * step, height)}"
-    plan = served.read(**base_of(served), size=size, num_frames=limits.max_frames, strict=True).plan
+    plan = served.read(**base_of(served), size=size, num_frames=served.family.max_chunk_frames, strict=True).plan
     assert Rehearsal(served.family, plan).steps["video"].peak_bytes > 0

@@ -337,7 +337,7 @@ def test_clips_may_be_longer_than_the_longest_sample(folder_of, tmp_path):
     clips, size = write_clips(tmp_path / "clips", [0], frames=85), {"num_frames": 85, "height": 32, "width": 32}
     run = planned(clips, folder_of("wan-2.1"), tmp_path / "run", size=size, steps=1, samples=SAMPLED)
     train_run(run, watcher=Quiet())
-    assert run.used[0].bucket.num_frames > run.family.limits.max_frames and (tmp_path / "run/samples/000001/1.mp4").is_file()
+    assert run.used[0].bucket.num_frames > run.family.max_chunk_frames and (tmp_path / "run/samples/000001/1.mp4").is_file()
 
 
 @pytest.mark.slow

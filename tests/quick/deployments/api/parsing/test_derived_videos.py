@@ -2,6 +2,11 @@
 
 from typing import Any
 
+import pytest
+
+from aiprod_components.architectures import make_family
+from aiprod_components.pipelines.request.storage import load_request
+from aiprod_components.plan import cost_of
 from deployments.service.parsing.request_reader import RequestReader
 from testbed.servers.api import FILES, Api
 from tests.support.bodies import footage
@@ -52,6 +57,20 @@ def test_an_extension_is_as_near_to_its_seconds_as_it_can_be(api: Api) -> None:
     assert mentions(warning, "seconds: 0.1 became 0.25")
     assert extend(1, strict=True)["num_frames"] == 33 + 16
     assert mentions(extend(0.1, strict=True)["error"]["message"], "seconds ... got 0.1 ... nearest is 0.25")
+
+
+def test_a_video_and_its_extensions_cost_as_much_as_the_whole_video(api: Api) -> None:
+    video = made(api, num_frames=17)
+    jobs = [api.claim()]
+    for _ in range(2):
+        api.finish(jobs[-1])
+        body = {"prompt": "a blue ball", "seconds": 1, "video": {"id": video["id"]}}
+        video = api.client().post("/v1/videos/extensions", json=body).json()
+        jobs.append(api.claim())
+    family = make_family("miniature")
+    whole = cost_of(load_request(jobs[-1].record, media=str.encode, family=family).plan(family))
+    assert video["num_frames"] == 49 and min(job.cost for job in jobs) > whole / 5
+    assert sum(job.cost for job in jobs) == pytest.approx(whole)
 
 
 def test_a_source_that_cannot_be_used_is_refused_with_the_way_out(api: Api) -> None:

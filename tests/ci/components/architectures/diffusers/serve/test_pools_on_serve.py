@@ -8,6 +8,8 @@ import time
 import pytest
 from ray.serve import get_deployment_handle
 
+from aiprod_components.local import run_plan
+from aiprod_components.pipelines.request.derived import extend_request
 from aiprod_components.stages import stages_of
 from deployments.messages.orders import Order
 from deployments.messages.step_file import from_bytes
@@ -23,7 +25,7 @@ pytestmark = [pytest.mark.timeout(3 * TIMEOUT)]
 
 SHARE = {"CPU": 0.05}
 RANKS = {"placement_group_bundles": [SHARE, SHARE], "placement_group_strategy": "STRICT_PACK"}
-MODELS = {"pools": {"split": True}, "sequence": {"parallel": "sequence"}, "guidance": {"parallel": "guidance"}}
+MODELS = {"pools": {"split": True}, "sequence": {"parallel": "sequence"}, "guidance": {"parallel": "guidance"}, "long": {}}
 
 
 @pytest.fixture
@@ -32,9 +34,10 @@ def serve(graph, folder_of):
         config, args = copy.deepcopy(dict(graph.config)), {"precision": "float32", **MODELS[name]}
         miniature, api = config["applications"]
         like = next(each for each in miniature["deployments"] if each["name"] == "text_encoder") | {"ray_actor_options": {"num_cpus": 0.05}}
-        stages = stages_of(Served(folder_of("wan-2.2-a14b"), **args).family)
+        folder = folder_of("wan-2.2-5b" if name == "long" else "wan-2.2-a14b")
+        stages = stages_of(Served(folder, **args).family)
         deployments = [like | {"name": stage} | (RANKS if stage == "denoiser" and "parallel" in args else {}) for stage in stages]
-        args |= {"name": name, "weights": str(folder_of("wan-2.2-a14b"))}
+        args |= {"name": name, "weights": str(folder)}
         config["applications"].insert(1, {**miniature, "name": name, "args": args, "deployments": deployments})
         api["args"]["families"].append(args)
         graph.deploy(config, wait=True)
@@ -83,3 +86,21 @@ def test_two_ranks_draw_what_one_denoiser_draws(name, serve, folder_of):
     call = draft_of(served, size="48x48", num_frames=9)
     made = get_deployment_handle("denoiser", app_name=name).run.remote(Order("draft", call)).result(timeout_s=TIMEOUT).open()
     assert distance(latents_in(made), drawn(served.stages["denoiser"], call)) < ROUNDING
+
+
+@pytest.mark.slow
+def test_an_extension_samples_only_its_new_chunk_also_after_the_decoder_is_killed(serve, graph, folder_of):
+    serve("long")
+    asked = {"size": "64x64", "num_frames": 9, "num_inference_steps": 3}
+    with graph.client() as http:
+        source = http.post("/v1/videos", json={"model": "long", "prompt": PROMPT, "seed": SEED, **asked}).json()["id"]
+        assert await_all(graph, [source], patience=TIMEOUT)[source]["status"] == "completed"
+        os.kill(*pids_of("vae_decoder", application="long"), signal.SIGKILL)
+        body = {"video": {"id": source}, "prompt": "a blue box", "seconds": 0.5, "stream": True}
+        video = http.post("/v1/videos/extensions", json=body).json()["id"]
+    job = await_all(graph, [video], patience=TIMEOUT)[video]
+    assert (job["status"], job["num_frames"], job["warnings"]) == ("completed", 21, []), job
+    assert steps_of("denoiser", application="long") == 3 + 3
+    served = Served(folder_of("wan-2.2-5b"))
+    longer = extend_request(served.read(**asked).request, prompt="a blue box", num_frames=12, family=served.family)
+    assert job["frames_sha256"] == run_plan(longer.plan(served.family), stages=served.stages).frames_digest
