@@ -289,7 +289,7 @@ class Calls(OperatorCalls, BatchCalls):
         Args:
           video: The video, or its id. With a target, the video's `warnings` are logged.
           target: A path, which gets its file once the download is complete, or an open binary file. By default the bytes are returned.
-          variant: `video`, `thumbnail`, `spritesheet` or `preview`.
+          variant: `video`, `thumbnail`, `spritesheet`, `last_frame` or `preview`.
 
         Returns:
           Size and media type, and the bytes in `data` if there is no target.

@@ -27,7 +27,7 @@ from aiprod_client.errors import AiprodClientError, NoAnswerError
 from aiprod_client.many import DEFAULT_PATIENCE, IN_FLIGHT, Items, PromptRequest, Result, Sleep
 from aiprod_client.playback import FailureBackoff
 from aiprod_client.retries import DEFAULT_RETRIES, MAX_RETRY_AFTER_SECONDS, is_outage
-from aiprod_client.settings import FILE_LISTS, FILES, Media, VideoSettings, as_list, read_media
+from aiprod_client.settings import FILE_LISTS, FILES, Media, VideoSettings, as_list, is_video_id, read_media
 from aiprod_client.transports import is_this_machine
 
 try:
@@ -66,8 +66,10 @@ def ask_for(prompt: str, settings: VideoSettings = VideoSettings()) -> pb.Create
     for name in attached_lists:
         # The body refers to each file of the list by its attachment's name, such as `reference_videos.0`.
         files = {f"{name}.{index}": media for index, media in enumerate(as_list(getattr(settings, name)))}
-        body[name] = [{"file": attachment_name} for attachment_name in files]
-        attachments |= files
+        body[name] = [{"file_id": media} if is_video_id(media) else {"file": at} for at, media in files.items()]
+        attachments |= {at: media for at, media in files.items() if not is_video_id(media)}
+    for name in [name for name, media in attachments.items() if is_video_id(media)]:
+        body[name] = {"file_id": attachments.pop(name)}
     request = pb.CreateVideoRequest(**{name: value for name, value in body.items() if name in _PROTOBUF_FIELDS})
     request.settings.update({name: value for name, value in body.items() if name not in _PROTOBUF_FIELDS})
     for name, media in attachments.items():
@@ -231,7 +233,7 @@ class GrpcClient:
         return self._stream("DownloadVideo", request)
 
     def download(self, video_id: str, *, variant: str = "video") -> bytes:
-        """Return a video's file: `video`, `thumbnail`, `spritesheet` or `preview`."""
+        """Return a video's file: `video`, `thumbnail`, `spritesheet`, `last_frame` or `preview`."""
         return b"".join(chunk.data for chunk in self.chunks(pb.DownloadVideoRequest(id=video_id, variant=variant)))
 
     def upload_media(self, media: Media) -> pb.File:
@@ -390,7 +392,7 @@ class AsyncGrpcClient:
         return self._streams.follow(videos, in_flight=in_flight, patience=patience)
 
     async def download(self, video_id: str, *, variant: str = "video") -> bytes:
-        """Return a video's file: `video`, `thumbnail`, `spritesheet` or `preview`."""
+        """Return a video's file: `video`, `thumbnail`, `spritesheet`, `last_frame` or `preview`."""
         return await anyio.to_thread.run_sync(partial(self.blocking.download, video_id, variant=variant), abandon_on_cancel=True)
 
 

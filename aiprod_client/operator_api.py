@@ -145,7 +145,7 @@ class OperatorCalls:
 
         Args:
           where: Which jobs, without `status`, `error` and `id`. The default period is the last 30 days.
-          group_by: Some of tenant, key, user, model and day. The default is the first three.
+          group_by: Some of tenant, key, user, model, day and metadata.KEY. The default is the first three.
         """
         response = await self._connection.send(_ask_usage(where, group_by, "json"))
         return read_record(response, required="data")

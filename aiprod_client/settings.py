@@ -8,13 +8,15 @@ Each setting is also a command-line option. The option's help text is the settin
 
 import base64
 import os
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import Any
 
 Track = Sequence[tuple[int, float, float]]  # a path of motion, as points (frame, x, y)
-Media = bytes | str | os.PathLike[str]  # the content of a file, or its path
+Media = bytes | str | os.PathLike[str]  # the content of a file, its path, or a VIDEO_ID
+VIDEO_ID = re.compile(r"video_[0-9a-f]{32}(/last_frame)?")  # names a video on the server, or its last frame
 
 # Media types by a file's first bytes. This only labels the data URL; the server checks the file itself.
 _MEDIA_TYPES = {b"\x89PNG": "image/png", b"\xff\xd8\xff": "image/jpeg", b"RIFF": "image/webp", b"\x1aE\xdf\xa3": "video/webm"}
@@ -50,7 +52,9 @@ class Keyframe:
 
 @dataclass(frozen=True, kw_only=True)
 class VideoSettings:
-    """The settings of a video. An omitted setting takes the model family's default. A file is given as its bytes or its path.
+    """The settings of a video. An omitted setting takes the model family's default.
+
+    A file is given as its bytes or its path. A server also takes the id of one of your videos, or `ID/last_frame`.
 
     Args:
       model: A model family, or `FAMILY/PIPELINE`.
@@ -143,10 +147,10 @@ class VideoSettings:
         body: dict[str, Any] = {"prompt": prompt, **{name: value for name, value in values.items() if value is not None}}
         for setting, (name, key) in FILES.items():
             if (media := getattr(self, setting)) is not None:
-                body[name] = {key: data_url(media, key)}
+                body[name] = _medium(media, key)
         for name, key in FILE_LISTS.items():
             if listed := getattr(self, name):
-                body[name] = [{key: data_url(media, key)} for media in as_list(listed)]
+                body[name] = [_medium(media, key) for media in as_list(listed)]
         if self.keyframes:
             body["keyframes"] = [_keyframe(keyframe) for keyframe in self.keyframes]
         if tracks := _without_arrays(self.tracks):
@@ -176,12 +180,21 @@ def _without_arrays(value: Any) -> Any:
 
 def _keyframe(keyframe: Keyframe) -> dict[str, Any]:
     strength = {} if keyframe.strength is None else {"strength": keyframe.strength}
-    return {"frame": keyframe.frame, "image_url": data_url(keyframe.picture, "image_url"), **strength}
+    return {"frame": keyframe.frame, **_medium(keyframe.picture, "image_url"), **strength}
 
 
 def as_list(media: Media | Sequence[Media]) -> Sequence[Media]:
     """Return one file as a list of one: a path is no list of its characters."""
     return [media] if isinstance(media, bytes | str | os.PathLike) else media
+
+
+def is_video_id(media: object) -> bool:
+    return isinstance(media, str) and VIDEO_ID.fullmatch(media) is not None
+
+
+def _medium(media: Media, key: str) -> dict[str, Any]:
+    """Return a file as a body has it: by its id, or as a URL under `key`."""
+    return {"file_id": media} if is_video_id(media) else {key: data_url(media, key)}
 
 
 def read_media(media: Media) -> bytes:

@@ -374,7 +374,7 @@ class Preview(_message.Message):
     def __init__(self, data: _Optional[bytes] = ..., media_type: _Optional[str] = ...) -> None: ...
 
 class Video(_message.Message):
-    __slots__ = ("id", "status", "model", "pipeline", "prompt", "progress", "created_at", "completed_at", "expires_at", "seconds", "size", "num_frames", "fps", "seed", "error", "remixed_from_video_id", "priority", "queue_position", "current", "stages", "cost", "media_type", "frames_sha256", "warnings", "findings", "quality", "draft", "finished_from_video_id", "extended_from_video_id", "stream_broken", "num_outputs", "stage_durations", "inference_time_s", "queue_hold", "metadata", "deadline_seconds", "stream")
+    __slots__ = ("id", "status", "model", "pipeline", "prompt", "progress", "created_at", "completed_at", "expires_at", "seconds", "size", "num_frames", "fps", "seed", "error", "remixed_from_video_id", "priority", "queue_position", "current", "stages", "cost", "media_type", "frames_sha256", "warnings", "findings", "quality", "draft", "finished_from_video_id", "extended_from_video_id", "stream_broken", "num_outputs", "stage_durations", "inference_time_s", "queue_hold", "metadata", "deadline_seconds", "stream", "input_video_ids", "waiting_for")
     class Status(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         STATUS_UNSPECIFIED: _ClassVar[Video.Status]
@@ -440,6 +440,8 @@ class Video(_message.Message):
     METADATA_FIELD_NUMBER: _ClassVar[int]
     DEADLINE_SECONDS_FIELD_NUMBER: _ClassVar[int]
     STREAM_FIELD_NUMBER: _ClassVar[int]
+    INPUT_VIDEO_IDS_FIELD_NUMBER: _ClassVar[int]
+    WAITING_FOR_FIELD_NUMBER: _ClassVar[int]
     id: str
     status: Video.Status
     model: str
@@ -477,7 +479,9 @@ class Video(_message.Message):
     metadata: _containers.ScalarMap[str, str]
     deadline_seconds: float
     stream: bool
-    def __init__(self, id: _Optional[str] = ..., status: _Optional[_Union[Video.Status, str]] = ..., model: _Optional[str] = ..., pipeline: _Optional[str] = ..., prompt: _Optional[str] = ..., progress: _Optional[int] = ..., created_at: _Optional[int] = ..., completed_at: _Optional[int] = ..., expires_at: _Optional[int] = ..., seconds: _Optional[str] = ..., size: _Optional[str] = ..., num_frames: _Optional[int] = ..., fps: _Optional[float] = ..., seed: _Optional[int] = ..., error: _Optional[_Union[VideoError, _Mapping]] = ..., remixed_from_video_id: _Optional[str] = ..., priority: _Optional[int] = ..., queue_position: _Optional[int] = ..., current: _Optional[_Union[CurrentStep, _Mapping]] = ..., stages: _Optional[_Iterable[_Union[StepReceipt, _Mapping]]] = ..., cost: _Optional[float] = ..., media_type: _Optional[str] = ..., frames_sha256: _Optional[str] = ..., warnings: _Optional[_Iterable[str]] = ..., findings: _Optional[_Iterable[_Union[Finding, _Mapping]]] = ..., quality: _Optional[float] = ..., draft: _Optional[bool] = ..., finished_from_video_id: _Optional[str] = ..., extended_from_video_id: _Optional[str] = ..., stream_broken: _Optional[bool] = ..., num_outputs: _Optional[int] = ..., stage_durations: _Optional[_Mapping[str, float]] = ..., inference_time_s: _Optional[float] = ..., queue_hold: _Optional[str] = ..., metadata: _Optional[_Mapping[str, str]] = ..., deadline_seconds: _Optional[float] = ..., stream: _Optional[bool] = ...) -> None: ...
+    input_video_ids: _containers.RepeatedScalarFieldContainer[str]
+    waiting_for: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, id: _Optional[str] = ..., status: _Optional[_Union[Video.Status, str]] = ..., model: _Optional[str] = ..., pipeline: _Optional[str] = ..., prompt: _Optional[str] = ..., progress: _Optional[int] = ..., created_at: _Optional[int] = ..., completed_at: _Optional[int] = ..., expires_at: _Optional[int] = ..., seconds: _Optional[str] = ..., size: _Optional[str] = ..., num_frames: _Optional[int] = ..., fps: _Optional[float] = ..., seed: _Optional[int] = ..., error: _Optional[_Union[VideoError, _Mapping]] = ..., remixed_from_video_id: _Optional[str] = ..., priority: _Optional[int] = ..., queue_position: _Optional[int] = ..., current: _Optional[_Union[CurrentStep, _Mapping]] = ..., stages: _Optional[_Iterable[_Union[StepReceipt, _Mapping]]] = ..., cost: _Optional[float] = ..., media_type: _Optional[str] = ..., frames_sha256: _Optional[str] = ..., warnings: _Optional[_Iterable[str]] = ..., findings: _Optional[_Iterable[_Union[Finding, _Mapping]]] = ..., quality: _Optional[float] = ..., draft: _Optional[bool] = ..., finished_from_video_id: _Optional[str] = ..., extended_from_video_id: _Optional[str] = ..., stream_broken: _Optional[bool] = ..., num_outputs: _Optional[int] = ..., stage_durations: _Optional[_Mapping[str, float]] = ..., inference_time_s: _Optional[float] = ..., queue_hold: _Optional[str] = ..., metadata: _Optional[_Mapping[str, str]] = ..., deadline_seconds: _Optional[float] = ..., stream: _Optional[bool] = ..., input_video_ids: _Optional[_Iterable[str]] = ..., waiting_for: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Finding(_message.Message):
     __slots__ = ("kind", "at_seconds", "text")
@@ -859,7 +863,14 @@ class UsageReport(_message.Message):
     def __init__(self, since: _Optional[float] = ..., until: _Optional[float] = ..., columns: _Optional[_Iterable[str]] = ..., gpu_hour_price: _Optional[float] = ..., warnings: _Optional[_Iterable[str]] = ..., data: _Optional[_Iterable[_Union[UsageRow, _Mapping]]] = ...) -> None: ...
 
 class UsageRow(_message.Message):
-    __slots__ = ("tenant", "key", "key_name", "user", "model", "day", "completed", "failed", "cancelled", "cost", "replica_seconds", "gpu_seconds", "money")
+    __slots__ = ("tenant", "key", "key_name", "user", "model", "day", "completed", "failed", "cancelled", "cost", "replica_seconds", "gpu_seconds", "money", "metadata")
+    class MetadataEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
     TENANT_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     KEY_NAME_FIELD_NUMBER: _ClassVar[int]
@@ -873,6 +884,7 @@ class UsageRow(_message.Message):
     REPLICA_SECONDS_FIELD_NUMBER: _ClassVar[int]
     GPU_SECONDS_FIELD_NUMBER: _ClassVar[int]
     MONEY_FIELD_NUMBER: _ClassVar[int]
+    METADATA_FIELD_NUMBER: _ClassVar[int]
     tenant: str
     key: str
     key_name: str
@@ -886,7 +898,8 @@ class UsageRow(_message.Message):
     replica_seconds: float
     gpu_seconds: float
     money: float
-    def __init__(self, tenant: _Optional[str] = ..., key: _Optional[str] = ..., key_name: _Optional[str] = ..., user: _Optional[str] = ..., model: _Optional[str] = ..., day: _Optional[str] = ..., completed: _Optional[int] = ..., failed: _Optional[int] = ..., cancelled: _Optional[int] = ..., cost: _Optional[float] = ..., replica_seconds: _Optional[float] = ..., gpu_seconds: _Optional[float] = ..., money: _Optional[float] = ...) -> None: ...
+    metadata: _containers.ScalarMap[str, str]
+    def __init__(self, tenant: _Optional[str] = ..., key: _Optional[str] = ..., key_name: _Optional[str] = ..., user: _Optional[str] = ..., model: _Optional[str] = ..., day: _Optional[str] = ..., completed: _Optional[int] = ..., failed: _Optional[int] = ..., cancelled: _Optional[int] = ..., cost: _Optional[float] = ..., replica_seconds: _Optional[float] = ..., gpu_seconds: _Optional[float] = ..., money: _Optional[float] = ..., metadata: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
 class HealthRequest(_message.Message):
     __slots__ = ()

@@ -87,6 +87,12 @@ class InvalidMediaError(InvalidRequestError):
     code = "invalid_media"
 
 
+class InputFailedError(InvalidRequestError):
+    """A video that the job has waited for has failed, or was cancelled or deleted."""
+
+    code = "input_failed"
+
+
 class UndecodableError(InvalidMediaError):
     """A decoder has failed on a file. The sandbox blames the file only if the decoder reads an intact one."""
 

@@ -13,6 +13,7 @@ from aiprod_components.errors import InvalidRequestError
 
 # Each of these frame rates has an NTSC variant that is slower by the factor 1000/1001. For example, 30 has 29.97.
 NTSC = (24, 30, 48, 60, 120)
+PLACEHOLDER = b"made "  # begins the data of an upload that is a placeholder; no file of an accepted format begins so
 Track = tuple[tuple[int, float, float], ...]  # an object's path through a video, as points (frame, x, y) with x and y in pixels
 
 
@@ -121,6 +122,11 @@ class Upload:
     @cached_property
     def digest(self) -> str:
         return hashlib.sha256(self.data).hexdigest()
+
+    @property
+    def is_placeholder(self) -> bool:
+        """Whether it stands for a file that is yet to be made. Planning may then read its shape, but not its content."""
+        return self.data.startswith(PLACEHOLDER)
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}({len(self.data)} bytes, sha256 {self.digest[:12]})"

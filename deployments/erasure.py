@@ -91,6 +91,7 @@ class Erasure:
         else:
             raise ConflictError("new requests keep coming, so the erasure is not complete; stop their client, and run this again")
         self._eraser.erase_ownerless(tenant_scope(self._tenant))
+        self._records.forget_metadata(self._users, self._job_ids)  # first, since it finds records by the users' names
         self._records.forget_users(self._users or self._known.read("user"))
         if not self._users:
             # No row names the sampler's state of a job that an earlier release has begun.

@@ -46,6 +46,8 @@ def read_mask(mask: InputImage | Footage, video: VideoShape, *, field: str, watc
 
 def validate_mask(mask: InputImage | Footage, video: VideoShape, *, field: str) -> list[str]:
     """Return the warnings that `read_mask` would give, but hold only one frame in memory at a time. Raises InvalidMediaError."""
+    if mask.is_placeholder:
+        return []
     if isinstance(mask, InputImage):
         return _read_still(mask, video, field=field).warnings
     task = _video_task(mask, video, field=field)

@@ -42,6 +42,8 @@ from deployments.messages.orders import Report, Wanted
 from deployments.replica.signature import check_provenance
 from deployments.results.reports import index_or_discard_results
 from deployments.scheduling.job_priority import JobClass, JobPriority
+from deployments.service.input_delivery import InputDelivery
+from deployments.service.input_videos import InputVideos
 from deployments.start_retries import call_with_retries
 from deployments.storage.stores import Storage, check_shared_storage, open_storage
 from deployments.storage.threads import in_store_thread
@@ -53,6 +55,7 @@ log = logger(__name__)
 
 POLL_SECONDS = 0.5  # interval between polls of the job queue; `Dispatcher.wake` starts a poll at once
 FLUSH_SECONDS = 0.5  # interval between writes of the jobs' progress to the database; a shorter job may have no such write
+INPUT_SECONDS = 1.0  # interval between looks for jobs whose awaited videos have ended
 SURVEY_SECONDS = 5.0  # interval between surveys, which ask Serve which stages are available
 MISSING_STAGE_SURVEY_SECONDS = 1.0  # interval between surveys while some stage is missing
 # At shutdown, the max wait for the outcomes of jobs to be written. A write takes milliseconds unless the database is down.
@@ -85,6 +88,8 @@ class Dispatcher(UnhealthyAfterShutdown):
         self._notices = JobNotifier(self._tell_ingresses, about="ended jobs")
         self._maintenance = Maintenance(args, self.storage, self._telemetry, cluster=cluster, stages=self._stages)
         self._feeder = Feeder(args, loaded, self.storage, self._wake_claims)  # turns the lines of batches into jobs
+        self._delivery = InputDelivery(InputVideos(self.storage, loaded.families, args.checks_frames))
+        self._job_ended = asyncio.Event()
         self._claims = ClaimLoop(
             self.owner,
             self.storage,
@@ -110,7 +115,8 @@ class Dispatcher(UnhealthyAfterShutdown):
         self._claims.config = self._maintenance.config = self._worker.config = self._config
         if not self._loops:
             # Each entry is a function to call repeatedly, with the pause in seconds between two calls.
-            rounds = (self._claim_due, 0), (self._flush, FLUSH_SECONDS), (self._watch, 0), (self._feeder.feed, 0), *self._maintenance.rounds
+            self_paced = (self._claim_due, self._watch, self._feeder.feed, self._deliver_inputs)
+            rounds = *((act, 0) for act in self_paced), (self._flush, FLUSH_SECONDS), *self._maintenance.rounds
             self._loops = [asyncio.create_task(self._repeat(act, pause)) for act, pause in rounds]
             self._heartbeat_task = asyncio.create_task(self._repeat(self._beat, 0))
             self._claims.listener.start()
@@ -242,6 +248,19 @@ class Dispatcher(UnhealthyAfterShutdown):
         await self._claims.fill_slots()
         await self._claims.wait(POLL_SECONDS)
 
+    async def _deliver_inputs(self) -> None:
+        """Serve the jobs that wait for other videos: every INPUT_SECONDS, and while there are any, also whenever a job ends here."""
+        self._job_ended.clear()
+        if not await in_database_thread(self.storage.awaited.has_waiting):
+            await asyncio.sleep(INPUT_SECONDS)
+            return
+        failed = await in_store_thread(self._delivery.deliver_due, seconds=None)
+        self._telemetry.stranded(failed)
+        self._claims.wake()
+        if not failed:  # otherwise the jobs that wait for those are due
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._job_ended.wait(), INPUT_SECONDS)
+
     def _begin(self, job: Job, priority: JobPriority) -> None:
         attempt = self._attempts[Claim.of(job)] = Attempt(job, priority, self._worker.work)
         attempt.task.add_done_callback(lambda task: self._leave(attempt.claim))
@@ -258,6 +277,7 @@ class Dispatcher(UnhealthyAfterShutdown):
             self._feeder.wake()
 
     def _note_end(self, attempt: Attempt) -> None:
+        self._job_ended.set()
         if attempt.settled_job is not None and attempt.settled_job.completed_at is None:
             self._claims.expect_jobs()
         if not self.storage.database.notifies:

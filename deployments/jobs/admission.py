@@ -26,7 +26,7 @@ from deployments.config.settings import QueueArgs
 from deployments.jobs.db.clock import Clock
 from deployments.jobs.db.database import Upsert
 from deployments.jobs.records import QUEUED, Job, NewJob
-from deployments.jobs.tables import is_claimed, is_interactive, is_queued, jobs, spending, tenants
+from deployments.jobs.tables import NEVER, awaited_videos, is_claimed, is_interactive, is_queued, jobs, spending, tenants
 from deployments.jobs.tenants import NEXT_TIME
 from deployments.jobs.transitions import JOB_COLUMNS
 from deployments.scheduling.job_priority import JobClass
@@ -118,7 +118,9 @@ def admit(connection: Connection, job: NewJob, *, limits: QueueArgs, capacity: Q
     _check_spent(connection, job.tenant, job.cost, hour=_hour(created_at), max_cost=max_cost)
     _spend(connection, job, hour=_hour(created_at))
     rank = created_at - job.priority * limits.seconds_per_priority
-    values = vars(job) | INITIAL_VALUES | {"created_at": created_at, "not_before": created_at, "rank": rank}
+    values = vars(job) | INITIAL_VALUES | {"created_at": created_at, "not_before": NEVER if job.awaited else created_at, "rank": rank}
+    if awaited := values.pop("awaited"):
+        connection.execute(insert(awaited_videos), [{"job": job.id, **each._asdict()} for each in awaited])
     return Job(*connection.execute(ADD_JOB, values).one()), False
 
 

@@ -17,7 +17,7 @@ from sqlalchemy import ColumnElement, Connection, Table, and_, case, delete, fun
 from deployments.jobs.db.clock import Clock
 from deployments.jobs.db.database import Database
 from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, Job, StepReceipt
-from deployments.jobs.tables import ended_findings, ended_jobs, ended_steps
+from deployments.jobs.tables import as_storable, ended_findings, ended_jobs, ended_metadata, ended_steps
 from deployments.scheduling.job_priority import JobClass
 
 DAY = 86_400  # in seconds
@@ -25,6 +25,7 @@ HOUR = 3600
 EPOCH = date(1970, 1, 1)  # the tables store a day as the number of days since this date
 ADD_JOBS = insert(ended_jobs)
 ADD_STEPS = insert(ended_steps)
+ADD_METADATA = insert(ended_metadata)
 ADD_FINDINGS = insert(ended_findings)
 
 
@@ -136,6 +137,8 @@ def record_ended(connection: Connection, ended: Sequence[Job]) -> None:
         connection.execute(ADD_STEPS, steps)
     if findings := [_finding_row(job, finding["kind"]) for job in ended for finding in (job.output or {}).get("findings") or ()]:
         connection.execute(ADD_FINDINGS, findings)
+    if metadata := [row for job in ended for row in _metadata_rows(job)]:
+        connection.execute(ADD_METADATA, metadata)
 
 
 def _job_row(job: Job) -> dict[str, Any]:
@@ -173,6 +176,12 @@ def _step_row(job: Job, place: int, receipt: StepReceipt) -> dict[str, Any]:
     }
 
 
+def _metadata_rows(job: Job) -> list[dict[str, Any]]:
+    """Two keys that differ only in characters which a database refuses become one row: a second would keep the job from ending."""
+    values = {as_storable(key): value for key, value in job.metadata.items()}
+    return [{"job": job.id, "key": key, "value": value, "day": int(job.ended_at // DAY)} for key, value in values.items()]
+
+
 def _finding_row(job: Job, kind: str) -> dict[str, Any]:
     return {"job": job.id, "kind": kind, "day": int(job.ended_at // DAY), "tenant": job.tenant, "family": job.family}
 
@@ -206,7 +215,7 @@ class EndedJobs:
         """Delete the rows of jobs that ended more than `kept_days` ago, and return how many jobs."""
         with self._database.write() as connection:
             last = _today(connection) - kept_days
-            for table in (ended_steps, ended_findings):
+            for table in (ended_steps, ended_findings, ended_metadata):
                 connection.execute(delete(table).where(table.c.day <= last))
             return connection.execute(delete(ended_jobs).where(ended_jobs.c.day <= last)).rowcount
 

@@ -10,21 +10,22 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from sqlalchemy import bindparam, func, literal_column, select
+from sqlalchemy import and_, bindparam, func, literal_column, select
 
 from deployments.jobs.batches import DEFERRED
 from deployments.jobs.db.clock import Clock
 from deployments.jobs.db.database import Database
 from deployments.jobs.records import COMPLETED, Job, StepReceipt
-from deployments.jobs.tables import batch_lines, batches, is_claimed, is_paused, is_queued, is_unfinished_batch, jobs
+from deployments.jobs.tables import NEVER, batch_lines, batches, is_claimed, is_paused, is_queued, is_unfinished_batch, jobs
 from deployments.jobs.transitions import JOB_COLUMNS
 
 _is_new = jobs.c.attempt == literal_column("0")  # the job has never been claimed
 _has_work = jobs.c.work.is_not(None)  # false for jobs from older releases, which did not record `work`
+_may_start = and_(~is_paused, jobs.c.not_before < NEVER)  # the queue is not paused, and the job waits for no other video
 # The columns of a `StartedJob`. The column `stages` holds the receipts.
 _started = select(jobs.c.family, jobs.c.work, jobs.c.stages, jobs.c.progress, jobs.c.deadline).where(_has_work)
 # The number of queued jobs that have never been claimed, grouped by family, work and deadline.
-_new = select(jobs.c.family, jobs.c.work, func.count(), jobs.c.deadline).where(is_queued, _is_new, _has_work, ~is_paused)
+_new = select(jobs.c.family, jobs.c.work, func.count(), jobs.c.deadline).where(is_queued, _is_new, _has_work, _may_start)
 NEW_JOB_COUNTS = _new.group_by(jobs.c.family, jobs.c.work, jobs.c.deadline)
 # The number of a batch's lines that were read from its file, but are deferred for a later try.
 _deferred = select(func.count()).where(batch_lines.c.batch == batches.c.id, batch_lines.c.place == DEFERRED).scalar_subquery()
@@ -35,7 +36,7 @@ UNREAD_LINE_COUNTS = (
     .where(is_unfinished_batch, batches.c.outcome.is_(None), ~is_paused)
     .group_by(batches.c.deadline)
 )
-REQUEUED_JOBS = _started.where(is_queued, ~_is_new, ~is_paused)  # jobs that are queued again after an attempt
+REQUEUED_JOBS = _started.where(is_queued, ~_is_new, _may_start)  # jobs that are queued again after an attempt
 CLAIMED_JOBS = _started.where(is_claimed)
 # The latest completed jobs. The parameter "at" is the time after which they completed, and "most" is their max number.
 COMPLETED_SINCE = (

@@ -14,7 +14,7 @@ from sqlalchemy import Text, cast, delete, select, update
 from deployments.jobs.db.clock import Clock
 from deployments.jobs.db.database import Database
 from deployments.jobs.files import FILE_COLUMNS, File
-from deployments.jobs.records import EXTENDED_FROM, FINISHED_FROM
+from deployments.jobs.records import EXTENDED_FROM, FINISHED_FROM, INPUT_VIDEOS
 from deployments.jobs.tables import (
     accounts,
     api_keys,
@@ -22,6 +22,7 @@ from deployments.jobs.tables import (
     batches,
     deleted_rows,
     ended_jobs,
+    ended_metadata,
     files,
     jobs,
     operator_acts,
@@ -41,7 +42,7 @@ TABLES_DELETED_LAST = (outbox, api_keys, spending, accounts, deleted_rows, tenan
 class StoredJob:
     """Describes a job for erasure. `user` is the tenant's end user who requested it.
 
-    `sources` has the ids of the jobs that this job remixes, finishes or extends. `uploads` has the SHA-256 of each upload.
+    `sources` has the ids of the jobs that this job remixes, finishes, extends or takes as files. `uploads` has the SHA-256 of each upload.
     """
 
     id: str
@@ -75,7 +76,7 @@ class TenantRecords:
         found: list[StoredJob] = []
         with self._database.read() as connection:
             for job_id, user, remixed_from, shown, record in connection.execute(own.execution_options(yield_per=ROWS_AT_ONCE)):
-                sources = filter(None, (remixed_from, shown.get(FINISHED_FROM), shown.get(EXTENDED_FROM)))
+                sources = filter(None, (remixed_from, shown.get(FINISHED_FROM), shown.get(EXTENDED_FROM), *shown.get(INPUT_VIDEOS, ())))
                 found.append(StoredJob(job_id, user, frozenset(sources), frozenset(DIGEST.findall(record))))
         return found
 
@@ -127,6 +128,14 @@ class TenantRecords:
         for some in _in_groups([event for event, job in self.read_events().items() if job in job_ids]):
             with self._database.write() as connection:
                 connection.execute(delete(outbox).where(outbox.c.id.in_(some)))
+
+    def forget_metadata(self, users: Collection[str], job_ids: Collection[str]) -> None:
+        """Take `metadata` out of the usage records of these end users and these jobs. Without users, out of all the tenant's."""
+        own = select(ended_jobs.c.id).where(ended_jobs.c.tenant == self._tenant)
+        of_users = [own.where(ended_jobs.c.end_user.in_(some)) for some in _in_groups(users)] or [own]
+        with self._database.write() as connection:
+            for some in (*of_users, *_in_groups(job_ids)):
+                connection.execute(delete(ended_metadata).where(ended_metadata.c.job.in_(some)))
 
     def forget_users(self, users: Collection[str]) -> None:
         """Take end users' names out of the log of acts and the usage records. The figures stay."""

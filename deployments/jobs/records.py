@@ -1,7 +1,7 @@
 """Define the immutable records that the server passes around: a job, and a claim (a dispatcher's right to run a job)."""
 
 from dataclasses import dataclass
-from typing import Any, Literal, NotRequired, TypedDict
+from typing import Any, Literal, NamedTuple, NotRequired, TypedDict
 
 from deployments.scheduling.job_priority import JobClass
 from deployments.scheduling.queue import TenantTurn
@@ -30,6 +30,8 @@ class Verdict(TypedDict):
 # Keys of the dict `Job.shown`, which holds the details of a request that are shown to clients.
 FINISHED_FROM = "finished_from_video_id"  # the draft that this job finishes
 EXTENDED_FROM = "extended_from_video_id"  # the video that this job extends
+INPUT_VIDEOS = "input_video_ids"  # the videos that its request names as files
+WAITING_FOR = "waiting_for"  # the videos that must be completed before it can start
 STREAM_BROKEN = "stream_broken"  # set if the final video does not begin with the frames that were streamed
 METADATA = "metadata"
 DEADLINE_SECONDS = "deadline_seconds"
@@ -68,6 +70,13 @@ class StepReceipt(TypedDict):
     ranks: NotRequired[list[int]]  # the number of ranks in each sampler step
 
 
+class AwaitedVideo(NamedTuple):
+    """A video that a job waits for. `kind` says what the job takes of it, as `service/input_videos.py` defines."""
+
+    source: str
+    kind: str
+
+
 @dataclass(frozen=True)
 class NewJob:
     """A job to create. This package does not read `record`, `shown` and `work`."""
@@ -89,6 +98,7 @@ class NewJob:
     deadline: float | None = None  # its batch's deadline
     key_id: str | None = None
     end_user: str | None = None
+    awaited: tuple[AwaitedVideo, ...] = ()
 
     @property
     def job_class(self) -> JobClass:
@@ -164,6 +174,11 @@ class Job:
         if self.record.get("extends") and self.record.get("next_prompts"):  # a remix has none; older releases stored no other sign
             return self.shown.get(EXTENDED_FROM, self.remixed_from)
         return self.shown.get(EXTENDED_FROM)
+
+    @property
+    def waiting_for(self) -> list[str]:
+        """Return the ids of the videos that must be completed before the job can start."""
+        return self.shown.get(WAITING_FOR, [])
 
     @property
     def metadata(self) -> dict[str, str]:

@@ -7,12 +7,12 @@ The tenant pays for the job only once. If the job was refunded because it never 
 
 from collections.abc import Collection, Sequence
 
-from sqlalchemy import Connection, and_, bindparam, or_, update
+from sqlalchemy import Connection, and_, bindparam, case, exists, or_, update
 
 from deployments.jobs.admission import readmit
 from deployments.jobs.db.clock import Clock
 from deployments.jobs.records import CANCELLED, FAILED, Job
-from deployments.jobs.tables import ended_jobs, ended_steps, is_interactive, jobs
+from deployments.jobs.tables import NEVER, awaited_videos, ended_jobs, ended_metadata, ended_steps, is_interactive, jobs
 from deployments.jobs.transitions import REQUEUED_VALUES, build_update, run_update
 
 # A job that belongs to a batch cannot be retried, because the batch has already stored the job's outcome.
@@ -29,15 +29,16 @@ REQUEUE_ENDED = build_update(
         **REQUEUED_VALUES,
         **dict.fromkeys(("started_at", "completed_at", "expires_at", "error")),  # set to NULL
         "retried_at": Clock(),
-        "not_before": Clock(),
+        "not_before": case((exists().where(awaited_videos.c.job == jobs.c.id), NEVER), else_=Clock()),
         "lost": 0,  # the count of attempts whose worker died
         "stages": [],  # the receipts of the earlier run; the table `ended_steps` has a copy
     },
 )
-# `ended_jobs` and `ended_steps` are the tables for analytics. They get a job's rows when it ends, under the job's id.
+# `ended_jobs`, `ended_steps` and `ended_metadata` are the tables for analytics. They get a job's rows when it ends, under the job's id.
 # These statements select the rows of the job `old`, for `_rename_analytics_rows`.
 UPDATE_ENDED_JOB = update(ended_jobs).where(ended_jobs.c.id == bindparam("old"))
 UPDATE_ENDED_STEPS = update(ended_steps).where(ended_steps.c.job == bindparam("old"))
+UPDATE_ENDED_METADATA = update(ended_metadata).where(ended_metadata.c.job == bindparam("old"))
 
 
 def requeue_ended(connection: Connection, ids: Collection[str]) -> list[Job]:
@@ -56,3 +57,4 @@ def _rename_analytics_rows(connection: Connection, requeued: Sequence[Job]) -> N
     names = [{"old": job.id, "new": f"{job.id}/{job.version}"} for job in requeued]
     connection.execute(UPDATE_ENDED_JOB.values(id=bindparam("new"), cost=0.0), names)
     connection.execute(UPDATE_ENDED_STEPS.values(job=bindparam("new")), names)
+    connection.execute(UPDATE_ENDED_METADATA.values(job=bindparam("new")), names)

@@ -41,7 +41,7 @@ from deployments.jobs.records import (
     QueuePoll,
     StepReceipt,
 )
-from deployments.jobs.tables import is_claimed, is_paused, is_queued, jobs
+from deployments.jobs.tables import awaited_videos, is_claimed, is_paused, is_queued, jobs
 from deployments.jobs.tenants import PAUSED_TENANTS
 from deployments.jobs.transitions import (
     CLAIM_HOLDS,
@@ -395,9 +395,11 @@ class JobStore:
 
     def purge(self, ids: Collection[str]) -> int:
         """Delete the rows of those jobs that have expired, and return how many."""
-        past = delete(jobs).where(jobs.c.id.in_(ids), jobs.c.expires_at <= Clock(), jobs.c.status.in_(FINAL))
+        past = delete(jobs).where(jobs.c.id.in_(ids), jobs.c.expires_at <= Clock(), jobs.c.status.in_(FINAL)).returning(jobs.c.id)
         with self._database.write() as connection:
-            return connection.execute(past).rowcount
+            purged = connection.scalars(past).all()
+            connection.execute(delete(awaited_videos).where(awaited_videos.c.job.in_(purged)))
+        return len(purged)
 
     def _change(self, statement: ReturningUpdate[Any], claim: Claim, **values: Any) -> Job | None:
         with self._database.write(durable=False) as connection:

@@ -41,6 +41,11 @@ UNSTORABLE = re.compile("[\0\ud800-\udfff]")  # NUL and lone surrogates, which d
 metadata = MetaData(naming_convention=NAMING_CONVENTION)
 
 
+def as_storable(text: str) -> str:
+    """Replace the characters that databases refuse."""
+    return UNSTORABLE.sub("\N{REPLACEMENT CHARACTER}", text)
+
+
 class StrictFloat(TypeDecorator[float]):
     """A float column that always reads as a float. SQLite's RETURNING would give 1.0 back as the integer 1."""
 
@@ -61,7 +66,7 @@ class SafeText(TypeDecorator[str]):
     cache_ok = True
 
     def process_bind_param(self, value: str | None, dialect: Any) -> str | None:
-        return None if value is None else UNSTORABLE.sub("\N{REPLACEMENT CHARACTER}", value)
+        return None if value is None else as_storable(value)
 
 
 # A text column for keys in the artifact store. SQLite and PostgreSQL (with collation "C") both sort it by bytes,
@@ -136,6 +141,16 @@ Index(None, jobs.c.expires_at)
 _by_age = (jobs.c.created_at, jobs.c.id)  # an operator's pages
 Index(None, *_by_age)
 Index("ix_jobs_failed", *_by_age, sqlite_where=is_failed, postgresql_where=is_failed)
+
+# The videos that jobs wait for; `awaited.py` explains the columns.
+awaited_videos = Table(
+    "awaited_videos",
+    metadata,
+    Column("job", SafeText, primary_key=True),
+    Column("source", SafeText, primary_key=True),
+    Column("kind", SafeText, primary_key=True),
+)
+NEVER = 1e12  # the `not_before` of a job that waits for a video. No dispatcher claims it then, whatever its release.
 
 # Missing rows and values mean the defaults of `QueueArgs`. Creating a job, a file or a batch locks its tenant's row.
 tenants = Table(
@@ -224,6 +239,17 @@ ended_findings = Table(
 )
 Index(None, ended_findings.c.day)
 Index(None, ended_findings.c.tenant, ended_findings.c.day)
+
+# The `metadata` of ended jobs, for usage reports.
+ended_metadata = Table(
+    "ended_metadata",
+    metadata,
+    Column("job", SafeText, primary_key=True),
+    Column("key", SafeText, primary_key=True),
+    Column("value", SafeText, nullable=False),
+    Column("day", Integer, nullable=False),
+)
+Index(None, ended_metadata.c.day)
 
 api_keys = Table(
     "api_keys",

@@ -1,4 +1,4 @@
-"""Make usage reports: add up the cost and GPU time of a period's jobs, by tenant, key, end user, model and day.
+"""Make usage reports: add up the cost and GPU time of a period's jobs, by tenant, key, end user, model, day and metadata.
 
 The numbers come from the tables `ended_jobs` and `ended_steps`. `analytics.py` writes their rows when a job ends,
 and the rows remain after the job is deleted. A job belongs to the period in which it ended.
@@ -10,13 +10,13 @@ from datetime import timedelta
 from typing import Annotated, Any, NotRequired, TypedDict, cast
 
 from pydantic import Field
-from sqlalchemy import Select, func, select
+from sqlalchemy import ColumnElement, Select, and_, func, select
 
 from aiprod_components.errors import InvalidRequestError
 from deployments.jobs.analytics import DAY, EPOCH, HOUR
 from deployments.jobs.db.database import Database
 from deployments.jobs.records import FINAL
-from deployments.jobs.tables import api_keys, ended_jobs, ended_steps
+from deployments.jobs.tables import api_keys, ended_jobs, ended_metadata, ended_steps
 
 MAX_ROWS = 100_000  # the max number of rows in a report, since a whole report is held in memory
 # The names that a report can be grouped or filtered by, each with its column.
@@ -27,6 +27,7 @@ GROUPS = {
     "model": ended_jobs.c.family,
     "day": ended_jobs.c.day,
 }
+METADATA_GROUP = "metadata."  # followed by a key, it names the group of that key's value
 AMOUNTS = ("cost", "replica_seconds", "gpu_seconds")  # the fields that are summed
 DECIMALS = 6  # amounts are rounded to this many decimals
 
@@ -35,6 +36,7 @@ class UsageRow(TypedDict):
     """Holds what a group of jobs has used.
 
     `tenant`, `key`, `user`, `model` and `day` are present only if they are in `group_by`. `key_name` comes with `key`.
+    A group `metadata.KEY` adds a field of that name, which is null for jobs without the key.
     """
 
     tenant: NotRequired[str]
@@ -55,7 +57,10 @@ class UsageRow(TypedDict):
 
 @dataclass(frozen=True)
 class UsageQuery:
-    """Asks for the usage from `since` up to `until` (excluded), in Unix seconds. `group_by` and `filters` use the keys of GROUPS."""
+    """Asks for the usage from `since` up to `until` (excluded), in Unix seconds.
+
+    `group_by` and `filters` use the keys of GROUPS. `group_by` may also have names that begin with METADATA_GROUP.
+    """
 
     since: float
     until: float
@@ -87,7 +92,8 @@ def read_usage(
     columns = report_columns(query.group_by)
 
     def describe(sums: Mapping[Any, Any]) -> UsageRow:
-        row = {**sums, **{name: round(float(sums[name] or 0), DECIMALS) for name in AMOUNTS}}
+        groups = {name: sums[f"group_{index}"] for index, name in enumerate(query.group_by)}
+        row = {**sums, **groups, **{name: round(float(sums[name] or 0), DECIMALS) for name in AMOUNTS}}
         if "key" in row:
             row["key_name"] = key_names.get(row["key"])
         if "day" in row:
@@ -108,16 +114,25 @@ def _select_sums(query: UsageQuery) -> Select[*tuple[Any, ...]]:
     step = ended_steps.c
     days = (int(query.since // DAY), int(query.until // DAY))  # for the indexes
     once = func.coalesce(step.place, 0) == 0  # the join repeats a job for each of its steps
+    joined = ended_jobs.outerjoin(ended_steps, step.job == job.id)
+    groups: list[ColumnElement[Any]] = []
+    for name in query.group_by:
+        if name in GROUPS:
+            groups.append(GROUPS[name])
+            continue
+        values = ended_metadata.alias()
+        joined = joined.outerjoin(values, and_(values.c.job == job.id, values.c.key == name.removeprefix(METADATA_GROUP)))
+        groups.append(values.c.value)
     return (
         select(
-            *(GROUPS[name].label(name) for name in query.group_by),
+            *(group.label(f"group_{index}") for index, group in enumerate(groups)),  # a client's text is no name for a column
             *(func.count().filter(once, job.status == status).label(status) for status in FINAL),
             func.sum(job.cost).filter(once).label("cost"),
             func.sum(step.run_seconds).label("replica_seconds"),
             func.sum(step.run_seconds * step.gpus).label("gpu_seconds"),
         )
-        .select_from(ended_jobs.outerjoin(ended_steps, step.job == job.id))
+        .select_from(joined)
         .where(job.day.between(*days), job.ended_at >= query.since, job.ended_at < query.until)
         .where(*(GROUPS[name] == value for name, value in query.filters.items()))
-        .group_by(*(GROUPS[name] for name in query.group_by))
+        .group_by(*groups)
     )

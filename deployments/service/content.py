@@ -1,4 +1,4 @@
-"""Find the file of a job that a client downloads: the video, its thumbnail or spritesheet, or a preview."""
+"""Find the file of a job that a client downloads: the video, its thumbnail, spritesheet or last frame, or a preview."""
 
 import hashlib
 import time
@@ -11,18 +11,22 @@ from aiprod_components.errors import (
     MissingArtifactError,
     ModerationError,
     NotFoundError,
+    Subcode,
 )
+from aiprod_components.media.output.thumbnails import last_frame
 from aiprod_components.pipelines.features.moderation import VIDEO_CHECK
 from aiprod_components.values import AUDIO_TYPES
 from deployments.jobs.records import COMPLETED, LIVE, Job
 from deployments.service.auth import Link
 from deployments.service.documents.videos import requested_of, warnings_of
 from deployments.service.file_ranges import FileRange
+from deployments.service.upload_budget import ChargeBytes
 from deployments.storage.artifacts import LINK_SECONDS, ArtifactStore, file_key, preview_key
 from deployments.storage.file_names import download_file_name
 from deployments.storage.stores import Storage
 
-VARIANTS = ("video", "thumbnail", "spritesheet", "preview")
+VARIANTS = ("video", "thumbnail", "spritesheet", "preview")  # the stored files of a job
+LAST_FRAME = "last_frame"  # a further variant, which is decoded from the video when it is asked for
 
 
 @dataclass(frozen=True)
@@ -36,7 +40,7 @@ class Content:
     etag: str
     store: ArtifactStore
     link: str | None = None  # a URL at which the bucket serves the file directly
-    data: bytes | None = None  # a preview's bytes, read at once because its file may be overwritten at any moment
+    data: bytes | None = None  # the bytes of a last frame, or of a preview, whose file may be overwritten at any moment
     warnings: tuple[str, ...] = ()  # the job's warnings, if it has finished
 
     def large_range(self, start: int, end: int) -> FileRange | None:
@@ -63,7 +67,7 @@ def find_content(job: Job, variant: str, storage: Storage, must_be_checked: bool
     and NotFoundError if it is gone.
     """
     if variant not in VARIANTS:
-        raise InvalidRequestError(f"variant must be one of {', '.join(VARIANTS)}, got {variant[:60]!r}", field="variant")
+        raise InvalidRequestError(f"variant must be one of {', '.join(VARIANTS)}, {LAST_FRAME}, got {variant[:60]!r}", field="variant")
     key, media_type = _locate(job, variant, must_be_checked=must_be_checked)
     name = download_file_name(requested_of(job)["prompt"], video_id=job.id, variant=variant, media_type=media_type)
     if variant == "preview":
@@ -75,6 +79,27 @@ def find_content(job: Job, variant: str, storage: Storage, must_be_checked: bool
     return Content(name, key, media_type, stat.size, stat.etag, storage.artifacts, link, warnings=tuple(warnings_of(job)))
 
 
+def read_video(job: Job, storage: Storage, *, must_be_checked: bool, charge: ChargeBytes) -> Content:
+    """Return a job's finished file with its `data`, after passing its size to `charge`. Raises what `find_content` raises."""
+    content = find_content(job, "video", storage, must_be_checked)
+    charge(content.size)
+    try:
+        return replace(content, data=storage.artifacts.get(content.key), link=None)
+    except MissingArtifactError as error:
+        raise NotFoundError(f"the file of video {job.id} does not exist any more", field="video_id") from error
+
+
+def read_last_frame(job: Job, storage: Storage, *, must_be_checked: bool, charge: ChargeBytes) -> Content:
+    """Return the last frame of a job's file as a PNG. Raises what `find_content` raises."""
+    video = read_video(job, storage, must_be_checked=must_be_checked, charge=charge)
+    assert video.data is not None
+    if not video.media_type.startswith(("video/", "image/")):
+        raise NotFoundError(f"video {job.id} is {video.media_type}, and has no {LAST_FRAME}; leave variant out", field="variant")
+    data = last_frame(video.data, video.media_type)
+    name = download_file_name(requested_of(job)["prompt"], video_id=job.id, variant=LAST_FRAME, media_type="image/png")
+    return replace(video, name=name, media_type="image/png", size=len(data), etag=hashlib.sha256(data).hexdigest()[:32], data=data)
+
+
 def for_viewer(content: Content, variant: str, link: Link) -> Content:
     """Adapt a file for the holder of a signed link.
 
@@ -83,6 +108,12 @@ def for_viewer(content: Content, variant: str, link: Link) -> Content:
     name = download_file_name("", video_id=link.video_id, variant=variant, media_type=content.media_type)
     ends_sooner = link.expires_at < time.time() + LINK_SECONDS
     return replace(content, name=name, link=None if ends_sooner else content.link, warnings=())
+
+
+def no_such_video(video_id: str, *, field: str | None = None) -> NotFoundError:
+    return NotFoundError(
+        f"there is no video {video_id[:60]!r}", field=field, hint="GET /v1/videos lists those there are", subcode=Subcode.VIDEO_NOT_FOUND
+    )
 
 
 def not_completed(job: Job, *, field: str) -> ConflictError:

@@ -11,9 +11,10 @@ from functools import partial
 from aiprod_components.errors import DatabaseUnavailableError, StorageFullError
 from deployments.config.settings import ApiArgs
 from deployments.jobs.db.threads import in_writing_thread
-from deployments.jobs.records import Job, NewJob
+from deployments.jobs.records import AwaitedVideo, Job, NewJob
 from deployments.outgoing import Outgoing
 from deployments.results.index import ResultIndex
+from deployments.service.input_videos import LATENTS, InputVideos
 from deployments.service.new_job import new_job
 from deployments.service.parsing.body import Body
 from deployments.service.parsing.body_threads import BodyThreads, has_media
@@ -64,6 +65,7 @@ class Intake:
         self._reader = reader
         self._storage = storage
         self._outgoing = Outgoing(args.outgoing)
+        self.videos = InputVideos(storage, reader.families, args.checks_frames)
         self.threads = BodyThreads()
         self.budget = UploadBudget()
 
@@ -75,7 +77,7 @@ class Intake:
         async with self.threads.reserve(tenant, media=has_media(body)) as run:  # `run` calls a function in a thread
             body = await run(self._reader.as_json, body)
             body = await download_media(body, self._outgoing, charge)
-            body = await read_stored_media(body, self._storage, tenant=tenant, charge=charge)
+            body = await read_stored_media(body, self.videos, tenant=tenant, charge=charge)
             return await run(self._reader.plan, body)
 
     async def submit(self, planned: PlannedRequest, origin: Origin) -> tuple[Job, bool]:
@@ -125,12 +127,13 @@ class Intake:
         """Write the row as `JobStore.create` does, in the caller's transaction if it has one.
 
         The job owns its source's results from then on, so the source may be deleted before it runs.
+        If it waits for its source, it gets them when that is completed.
         """
         source = prepared.job.source
         with self._storage.database.write():
             self._storage.database.check_identity()
             job, replayed = self._storage.jobs.create(prepared.job)
-            if source is not None and not replayed:
+            if source is not None and not replayed and AwaitedVideo(source, LATENTS) not in prepared.job.awaited:
                 ResultIndex(self._storage.database).inherit(job.id, source=source)
         return job, replayed
 

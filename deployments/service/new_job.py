@@ -1,14 +1,26 @@
 """Turn a validated and planned request into the job that is stored in the database."""
 
 import secrets
+from collections.abc import Iterable
 from dataclasses import replace
 
 from aiprod_components.pipelines.features.drafts import steps_shared_with_video
 from aiprod_components.pipelines.request.storage import dump_request
 from aiprod_components.plan import Plan, cost_of
-from deployments.jobs.records import DEADLINE_SECONDS, EXTENDED_FROM, FINISHED_FROM, IS_PARTIAL, METADATA, NewJob
+from deployments.jobs.records import (
+    DEADLINE_SECONDS,
+    EXTENDED_FROM,
+    FINISHED_FROM,
+    INPUT_VIDEOS,
+    IS_PARTIAL,
+    METADATA,
+    WAITING_FOR,
+    AwaitedVideo,
+    NewJob,
+)
 from deployments.jobs.work import task_graph_of, tasks_to_text
 from deployments.service.documents.videos import describe_request
+from deployments.service.input_videos import LATENTS, awaited_among
 from deployments.service.parsing.request_reader import PlannedRequest
 
 
@@ -45,7 +57,17 @@ def new_job(planned: PlannedRequest, *, tenant: str) -> tuple[NewJob, dict[str, 
         job = _as_extension(job, *planned.extends)
     if planned.finishes is not None:
         job = _as_draft_finish(job, planned.plan, *planned.finishes)
-    return job, media
+    return _with_input_videos(job, planned, uploads=media.values()), media
+
+
+def _with_input_videos(job: NewJob, planned: PlannedRequest, *, uploads: Iterable[bytes]) -> NewJob:
+    """Return `job` with the videos that it takes as files, and those that it must wait for. A remix inherits placeholders too."""
+    awaited = awaited_among(uploads)
+    inputs = [*planned.input_videos, *(each.source for each in awaited)]
+    if planned.extends is not None and planned.awaits_source:
+        awaited.append(AwaitedVideo(planned.extends[0], LATENTS))
+    lists = {INPUT_VIDEOS: inputs, WAITING_FOR: [each.source for each in awaited]}
+    return replace(job, shown=job.shown | {name: list(dict.fromkeys(ids)) for name, ids in lists.items() if ids}, awaited=tuple(awaited))
 
 
 def _as_extension(job: NewJob, source_id: str, source: Plan) -> NewJob:

@@ -38,6 +38,7 @@ STATUS: Mapping[type[Exception], int] = {
 JOB_STATUS: Mapping[str, int] = {
     errors.InvalidRequestError.code: 400,
     errors.InvalidMediaError.code: 400,
+    errors.InputFailedError.code: 400,
     errors.NumericalError.code: 400,
     errors.DeviceMemoryError.code: 400,
     errors.ModerationError.code: 400,

@@ -7,6 +7,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Itera
 from contextlib import aclosing, closing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from datetime import date
+from functools import partial
 from typing import Any, ClassVar
 
 from aiprod_components.errors import (
@@ -14,11 +15,9 @@ from aiprod_components.errors import (
     DatabaseUnavailableError,
     InvalidRequestError,
     MissingArtifactError,
-    NotFoundError,
     RateLimitedError,
     StorageFullError,
     StoreUnavailableError,
-    Subcode,
     UnavailableError,
 )
 from aiprod_components.pipelines.request.storage import needs_media
@@ -31,7 +30,7 @@ from deployments.results.erasure import Eraser
 from deployments.service.auth import ADMIN, READ, WRITE, Authenticator, Caller
 from deployments.service.batches import BatchService
 from deployments.service.catalogue import describe_family, describe_plan, list_models
-from deployments.service.content import Content, find_content, for_viewer, not_completed
+from deployments.service.content import LAST_FRAME, Content, find_content, for_viewer, no_such_video, not_completed, read_last_frame
 from deployments.service.dispatchers import Dispatchers
 from deployments.service.documents.catalogue import Model
 from deployments.service.documents.operator import BulkFields
@@ -39,6 +38,7 @@ from deployments.service.documents.videos import DeletedVideo, Video, video_obje
 from deployments.service.filters import stored_name
 from deployments.service.follower import FollowedJobs
 from deployments.service.idempotency import check_key, hash_request
+from deployments.service.input_delivery import InputDelivery
 from deployments.service.intake import Intake, Origin
 from deployments.service.job_plans import add_moderation_steps
 from deployments.service.links import LinkSigner
@@ -119,6 +119,7 @@ class VideoService:
         self._args = args
         self._eraser = Eraser(storage)
         self._intake = Intake(args, reader, storage)
+        self._delivery = InputDelivery(self._intake.videos)
         self.authenticator = Authenticator(storage.keys, args)
         self._positions = QueuePositions(storage.jobs)
         self._watcher = Watcher(storage, self._positions)
@@ -194,7 +195,7 @@ class VideoService:
         return await self._create_once(plan, caller, idempotency_key, sent=(f"finish {video_id}", body))
 
     async def edit(self, body: Body, *, caller: Caller, idempotency_key: str | None = None) -> Created:
-        """Edit a finished or uploaded video: create a new one with its motion and outlines."""
+        """Edit an earlier or uploaded video: create a new one with its motion and outlines."""
 
         async def plan(charge: ChargeBytes) -> Planned:
             source, rest = await self._find_source(body, caller)
@@ -206,7 +207,7 @@ class VideoService:
         return await self._create_once(plan, caller, idempotency_key, sent=("edit", body))
 
     async def extend(self, body: Body, *, caller: Caller, idempotency_key: str | None = None) -> Created:
-        """Create a longer video that begins with a finished one."""
+        """Create a longer video that begins with an earlier one."""
 
         async def plan(charge: ChargeBytes) -> Planned:
             source, rest = await self._find_source(body, caller)
@@ -254,7 +255,7 @@ class VideoService:
         run_deletion = self._storage.database.run_deletion
         job = await in_writing_thread(self._storage.database, run_deletion, self._storage.jobs.cancel, owner.tenant, _check_id(video_id))
         if job is None:
-            raise _not_found(video_id)
+            raise no_such_video(video_id)
         if job.owner is not None:
             await self._dispatchers.cancel(job.id)
         record_job(job)
@@ -269,6 +270,9 @@ class VideoService:
 
         if job.status in LIVE:
             await end()
+        # Jobs that wait for this video get their copies first: a client may delete it as soon as it has downloaded it.
+        for failed in await in_store_thread(self._delivery.deliver_due, job.id, seconds=None):
+            record_job(failed)
         while not await in_store_thread(self._eraser.erase, [job.id]):
             await end()  # an operator has just retried it
         return {"id": job.id, "object": "video.deleted", "deleted": True}
@@ -310,7 +314,7 @@ class VideoService:
                     last_preview = preview
                     yield PreviewEvent(image)
                 job = await anext(changes)
-        raise _not_found(video_id)
+        raise no_such_video(video_id)
 
     def look_at_jobs(self, ids: Iterable[str]) -> None:
         """Look at these jobs now: they have ended. Without this call that is seen a moment later."""
@@ -323,7 +327,7 @@ class VideoService:
             async with aclosing(self._watcher.changes(job)) as changes:
                 async for changed in changes:
                     if changed is None:
-                        raise _not_found(video_id)
+                        raise no_such_video(video_id)
                     if (job := changed).status in FINAL:
                         break
         return job
@@ -341,10 +345,19 @@ class VideoService:
 
     async def content(self, video_id: str, *, caller: Caller, variant: str = "video") -> Content:
         job = await self._find_job(video_id, caller)
+        if variant == LAST_FRAME and caller.link is None:
+            return await self._last_frame(job, caller)
         if variant == "preview":
             await self._want_previews(job)
         content = await self.content_of(job, variant)
         return content if caller.link is None else for_viewer(content, variant, caller.link)
+
+    async def _last_frame(self, job: Job, caller: Caller) -> Content:
+        """Decode a video's last frame, within the limits on time and memory that a tenant's uploads have."""
+        self.authenticator.count(caller, READ)
+        with self.upload_budget.hold(caller.tenant) as charge:
+            async with self._threads.reserve(caller.tenant, media=True) as run:
+                return await run(partial(read_last_frame, job, self._storage, must_be_checked=self._args.checks_frames, charge=charge))
 
     async def request_of(self, video_id: str, *, caller: Caller) -> StoredRequest:
         """Describe the request that makes a video again."""
@@ -401,12 +414,12 @@ class VideoService:
         return await self._reports.run(self._storage.ended.analyse, days, tenant, last_day, tenant=caller.tenant)
 
     async def _find_source(self, body: Body, caller: Caller) -> tuple[Job | None, Body]:
-        """Return the job of the finished video that a body names, and the rest of the body. No job: the video is an upload."""
+        """Return the job of the video that a body names, and the rest of the body. No job: the video is an upload."""
         video_id, rest = split_source(body)
         if video_id is None:
             return None, rest
         job = await self._find_job(video_id, caller, field="video")
-        if job.status != COMPLETED:
+        if job.status not in (COMPLETED, *LIVE):
             raise not_completed(job, field="video")
         if job.is_draft:
             raise ConflictError(f"video {job.id} is a draft; finish it, and name the finished video", field="video")
@@ -454,7 +467,7 @@ class VideoService:
     async def _find_job(self, video_id: str, caller: Caller, *, field: str | None = None) -> Job:
         job = await in_database_thread(self._storage.jobs.get_owned, caller.tenant, _check_id(video_id))
         if job is None:
-            raise _not_found(video_id, field=field)
+            raise no_such_video(video_id, field=field)
         return job
 
     async def _describe(self, job: Job) -> Video:
@@ -478,11 +491,5 @@ class VideoService:
 def _check_id(video_id: str) -> str:
     """Return the id. Raises NotFoundError for a text that cannot be one, without asking the database."""
     if not video_id.startswith("video_") or len(video_id) != 38 or not video_id.isascii():
-        raise _not_found(video_id)
+        raise no_such_video(video_id)
     return video_id
-
-
-def _not_found(video_id: str, *, field: str | None = None) -> NotFoundError:
-    return NotFoundError(
-        f"there is no video {video_id[:60]!r}", field=field, hint="GET /v1/videos lists those there are", subcode=Subcode.VIDEO_NOT_FOUND
-    )

@@ -16,6 +16,7 @@ from deployments.config.settings import ApiArgs
 from deployments.disks import DiskSpace
 from deployments.jobs.analytics import EndedJobs
 from deployments.jobs.audit_log import AuditLog
+from deployments.jobs.awaited import AwaitedVideos
 from deployments.jobs.batches import BatchStore
 from deployments.jobs.db.database import Database, find_database, find_or_create_database, open_database
 from deployments.jobs.files import FileStore
@@ -43,6 +44,7 @@ class Storage:
 
     database: Database
     jobs: JobStore
+    awaited: AwaitedVideos  # the videos that queued jobs wait for
     batches: BatchStore
     files: FileStore  # the records of uploaded files and batch files
     live: LiveJobs  # queries about unfinished and recent jobs
@@ -137,6 +139,7 @@ def _assemble(args: ApiArgs, database: Database, pepper: bytes) -> Storage:
         keys=KeyStore(database, pepper),
         tenants=TenantStore(database),
         leftovers=Leftovers(database),
+        awaited=AwaitedVideos(database),
         artifacts=ArtifactStore(args.artifacts_url, timeouts=SHORT_TIMEOUTS, links=args.links, reserve_bytes=args.reserve_bytes),
         folder=args.folder,
         pepper=pepper,

@@ -18,7 +18,7 @@ NO_USAGE_MESSAGE = "no such job has ended in this period"
 
 GroupBy = Annotated[
     list[str] | None,
-    typer.Option(help="Group the usage by one or more of tenant,key,user,model,day. [default: tenant,key,user]"),
+    typer.Option(help="Group the usage by one or more of tenant,key,user,model,day,metadata.KEY. [default: tenant,key,user]"),
 ]
 
 

@@ -59,6 +59,7 @@ class Variant(StrEnum):
     VIDEO = "video"
     THUMBNAIL = "thumbnail"
     SPRITESHEET = "spritesheet"
+    LAST_FRAME = "last_frame"
     PREVIEW = "preview"
 
 

@@ -17,7 +17,7 @@ import typer
 from aiprod.cli import exits
 from aiprod.cli.terminal import Warn
 from aiprod_client.errors import AiprodClientError
-from aiprod_client.settings import FILE_LISTS, FILES, Keyframe, VideoSettings
+from aiprod_client.settings import FILE_LISTS, FILES, Keyframe, VideoSettings, is_video_id
 from aiprod_components.errors import InvalidRequestError, Subcode, with_hint
 
 SETTINGS = {setting.name: setting.type for setting in fields(VideoSettings)}  # each setting's type, by name
@@ -134,7 +134,10 @@ def with_settings(command: Callable[..., None]) -> Callable[..., None]:
     return collect
 
 
-def _read(file: Path | None, *, field: str) -> bytes | None:
+def _read(file: Path | None, *, field: str) -> bytes | str | None:
+    """Return a file's bytes. The id of a video stays as it is, unless a file has that name."""
+    if file is not None and is_video_id(file.as_posix()) and not file.exists():
+        return file.as_posix()
     try:
         return None if file is None else file.read_bytes()
     except OSError as error:

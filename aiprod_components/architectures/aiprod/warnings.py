@@ -24,6 +24,7 @@ def warn_of_request(family: Family, request: VideoRequest, plan: Plan) -> list[s
         return []
     images_to_encode = [step.call.picture for step in plan.steps if isinstance(step.call, EncodeImage)]
     images = [image for image in images_to_encode if isinstance(image, InputImage)]  # only the client's own images
+    readable = [image for image in images if not image.is_placeholder]
     input_video = _input_video_of(request)
     uses_prompts = any(isinstance(step.call, EncodePrompt) for step in plan.steps)
     prompts = list(request.prompts) if uses_prompts else []
@@ -31,12 +32,12 @@ def warn_of_request(family: Family, request: VideoRequest, plan: Plan) -> list[s
     needs_camera_move = request.has_frames and input_video is None and _moves_camera(request, family)
     has_media = bool(images) or isinstance(request, Retake | ICLora)  # these two kinds of request have an input video
     lora_names = [lora.name for lora in request.loras] if isinstance(request, WithLoras) else []
-    warnings = [warn_of_prompts(prompts, loras=lora_names), warn_of_images(images)]
-    if input_video is not None:
+    warnings = [warn_of_prompts(prompts, loras=lora_names), warn_of_images(readable)]
+    if input_video is not None and not input_video.is_placeholder:
         warnings.append(warn_of_footage(input_video))
     if needs_camera_move:
         # A camera move cannot be seen on a plain background. Without an image, the prompt tells what the background is.
-        has_plain_background = is_plain(images[0]) if images else None
+        has_plain_background = is_plain(readable[0]) if readable else None
         warnings.append(warn_of_camera(request.prompt, is_given_plain=has_plain_background))
     # A job with `draft: true` wraps its denoising call in a `Pause`. The check of the draft's size needs the call unwrapped.
     warnings.append(warn_of_draft(without_pause(plan), video=request.video, sides=request.sides(family), has_media=has_media))

@@ -1,4 +1,4 @@
-"""Make thumbnails and sprite sheets of finished videos and stills.
+"""Make images of finished videos and stills: thumbnails, sprite sheets and the last frame.
 
 A sprite sheet is one image with a grid of small frames from all over the video.
 
@@ -6,6 +6,7 @@ Never use this module for uploads. An upload may attack the decoder, so it must 
 """
 
 import io
+from collections import deque
 from collections.abc import Iterator
 from math import ceil, sqrt
 
@@ -65,6 +66,21 @@ def thumbnail_and_sheet(data: bytes, media_type: str) -> tuple[bytes, bytes]:
     for index, frame in enumerate(_frames(data, media_type, set(thumbnails.frame_indices))):
         thumbnails.add(index, frame)
     return thumbnails.files()
+
+
+def last_frame(data: bytes, media_type: str) -> bytes:
+    """Return the last frame as a PNG. Of an mp4, only the frames since its last keyframe are decoded."""
+    if media_type != "video/mp4":
+        image = Image.open(io.BytesIO(data)).convert("RGB")
+    else:
+        with av.open(io.BytesIO(data), "r") as container:
+            stream = container.streams.video[0]
+            container.seek((stream.start_time or 0) + (stream.duration or 0), stream=stream)
+            (frame,) = deque(container.decode(stream), maxlen=1)
+            image = Image.fromarray(as_rgb(frame).to_ndarray())
+    file = io.BytesIO()
+    image.save(file, "PNG", compress_level=1)
+    return file.getvalue()
 
 
 def _evenly_spaced(count: int) -> list[int]:

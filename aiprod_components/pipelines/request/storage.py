@@ -126,6 +126,17 @@ def _load(value: Any, media: Callable[[str], bytes]) -> Any:
     return {name: _load(field, media) for name, field in value.items()}
 
 
+def with_upload(record: Any, upload: InputImage | Footage | InputAudio, *, instead_of: str) -> Any:
+    """Return a stored request with `upload` wherever it has the upload with the digest `instead_of`."""
+    if isinstance(record, list):
+        return [with_upload(item, upload, instead_of=instead_of) for item in record]
+    if not isinstance(record, dict):
+        return record
+    if any(_is_reference(record, kind) and record[kind] == instead_of for kind in UPLOAD_TYPES_BY_KEY):
+        return _dump(upload, {})
+    return {name: with_upload(value, upload, instead_of=instead_of) for name, value in record.items()}
+
+
 def needs_media(record: Any) -> bool:
     """Whether loading a stored request needs media."""
     if isinstance(record, dict):

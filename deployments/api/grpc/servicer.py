@@ -3,7 +3,7 @@
 import asyncio
 import io
 import json
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import aclosing
 from functools import partial
 from tempfile import TemporaryFile
@@ -38,6 +38,7 @@ from deployments.api.proto.messages import (
     video_message,
 )
 from deployments.jobs.records import CANCELLED, COMPLETED
+from deployments.jobs.usage import METADATA_GROUP
 from deployments.service.auth import READ, WRITE, Caller
 from deployments.service.batch_input import ENDPOINT, MAX_FILE_BYTES
 from deployments.service.content import Content
@@ -51,7 +52,7 @@ from deployments.service.links import LinkFields, new_link
 from deployments.service.pages import DEFAULT_PAGE_SIZE
 from deployments.service.parsing.image_requests import read_images
 from deployments.service.problems import JOB_STATUS, problem_of, problem_of_job
-from deployments.service.reports.usage import UsageFields
+from deployments.service.reports.usage import UsageFields, UsageReport
 from deployments.service.sync_requests import create_for_waiting_client
 from deployments.service.temporary_space import report_full_temp_disk
 from deployments.service.videos import Created, Event, VideoEvent, VideoService
@@ -336,7 +337,7 @@ class GrpcService:
     async def get_usage(self, request: pb.GetUsageRequest, context: RayServegRPCContext) -> pb.UsageReport:
         caller = await self._caller(context, scope=READ)
         report = await self._service.usage.report(validated(UsageFields, read_fields(request)), caller=caller)
-        return await asyncio.to_thread(to_message, report, pb.UsageReport)  # it may have many rows
+        return await asyncio.to_thread(_usage_message, report)  # it may have many rows
 
     async def health(self, request: pb.HealthRequest, context: RayServegRPCContext) -> pb.HealthResponse:
         state = await self._health()
@@ -436,3 +437,14 @@ async def _chunks(content: Content, context: RayServegRPCContext, *, start: int,
         for at in range(0, len(piece), CHUNK_BYTES):
             yield chunks.chunk(piece[at : at + CHUNK_BYTES], start + at)
         start += len(piece)
+
+
+def _usage_message(report: UsageReport) -> pb.UsageReport:
+    """Convert a report. A row's groups `metadata.KEY` go into its map `metadata`, unless the value is null."""
+    of_metadata = [name for name in report["columns"] if name.startswith(METADATA_GROUP)]
+
+    def convert(row: Mapping[str, Any]) -> dict[str, Any]:
+        metadata = {name.removeprefix(METADATA_GROUP): row[name] for name in of_metadata if row[name] is not None}
+        return {name: value for name, value in row.items() if name not in of_metadata} | {"metadata": metadata}
+
+    return to_message({**report, "data": list(map(convert, report["data"]))}, pb.UsageReport)

@@ -85,14 +85,16 @@ class ContentRoutes:
         request: Request,
         caller: Authorized,
         video_id: VideoId,
-        variant: Annotated[Literal["video", "thumbnail", "spritesheet", "preview"], Query(description="Which file to return.")] = "video",
+        variant: Annotated[
+            Literal["video", "thumbnail", "spritesheet", "last_frame", "preview"], Query(description="Which file to return.")
+        ] = "video",
         wanted: Annotated[str | None, Header(alias="range", description="A single byte range: `bytes=FIRST-LAST`.")] = None,
         if_range: Annotated[
             str | None, Header(description="Apply `range` only if the ETag still matches; else return the whole file.")
         ] = None,
         if_none_match: Annotated[str | None, Header(description="ETags of your copies, or `*`: answers 304 if one is current.")] = None,
     ) -> Response:
-        """Download the finished video, its thumbnail or spritesheet, or the latest preview.
+        """Download the finished video, its thumbnail, spritesheet or last frame (a PNG), or the latest preview.
 
         A finished video's `warnings` are a JSON list in the header `x-aiprod-warnings`, except for a signed link.
         With a bucket, the redirect has this header, and so has the response to `HEAD`.

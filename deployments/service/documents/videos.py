@@ -112,6 +112,8 @@ class Requested(TypedDict):
     warnings: Annotated[list[str], Field(description="What differs from the request, or was not understood, in sentences.")]
     stream: NotRequired[Annotated[bool, Field(default=False, description="Whether it was asked for with `stream`; absent if not.")]]
     deadline_seconds: NotRequired[Annotated[float, Field(description="The request's deadline; absent if it has none.")]]
+    input_video_ids: NotRequired[Annotated[list[str], Field(description="The videos that its request names as files; absent if none.")]]
+    waiting_for: NotRequired[Annotated[list[str], Field(description="The videos that it has yet to get; absent if none.")]]
     draft: Annotated[
         bool, Field(description="Whether it is a draft, which can be finished. Size and length are those of the draft's own file.")
     ]
@@ -251,7 +253,7 @@ def video_object(job: Job, *, queue_position: int | None, hold: Hold | None = No
         "stream_broken": job.is_stream_broken,
         "priority": job.priority,
         "metadata": job.metadata,
-        "queue_position": queue_position if status == QUEUED else None,
+        "queue_position": queue_position if status == QUEUED and not job.waiting_for else None,
         "queue_hold": hold,
         "current": _current_step(progress) if progress and status == IN_PROGRESS else None,
         "stages": cast("list[StageLine]", job.receipts),

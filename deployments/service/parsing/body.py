@@ -13,6 +13,7 @@ from pydantic_core import from_json
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.media.readers import video_probe
 from aiprod_components.pipelines.request.tracks import MAX_POINTS, MAX_TRACKS
+from aiprod_components.values import Upload
 
 MAX_BYTES = 35_000_000  # max size of a JSON body, a gRPC message or a form's text fields; these are copied many times
 MAX_MULTIPART_BYTES = MAX_BYTES + video_probe.MAX_BYTES  # max size of a multipart body, which may also have a video file
@@ -53,6 +54,9 @@ class Body:
     hashed_fields: Mapping[str, Any] | None = None
     # The JSON objects and lists from which `drop_blanks` has removed something, as they were before.
     with_blanks: Mapping[str, Any] = field(default_factory=dict[str, Any], compare=False)
+    input_videos: tuple[str, ...] = ()  # the ids of the videos that it names as files
+    # What stands for those of them that are not completed yet, by the bytes that `fields` or `files` have in their place.
+    placeholders: Mapping[bytes, Upload] = field(default_factory=dict[bytes, Upload])
 
     def with_files(self, files: Mapping[str, bytes]) -> "Body":
         """Return the body with `files` added. Each file replaces the field of the same name. Raises InvalidRequestError."""

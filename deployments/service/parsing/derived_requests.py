@@ -16,7 +16,7 @@ from aiprod_components.pipelines.request.nearest_sizes import nearest
 from aiprod_components.pipelines.request.storage import PLUGINS
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.values import NPY
-from deployments.jobs.records import Job
+from deployments.jobs.records import LIVE, Job
 from deployments.service.documents.videos import requested_of
 from deployments.service.job_plans import load_job_request, read_within_budget
 from deployments.service.parsing.body import Body, drop_unknown_empty
@@ -131,11 +131,14 @@ class DerivedRequests:
 
         planned = self._plan(source, fields, extend)
         begun = source_of(as_extendable(planned.request, planned.family), planned.family)
-        return replace(planned, extends=(source.id, plan_video(begun, family=planned.family, families=self._reader.families)))
+        source_plan = plan_video(begun, family=planned.family, families=self._reader.families)
+        return replace(planned, extends=(source.id, source_plan), awaits_source=source.status in LIVE)
 
     def edit_body(self, source: Job, body: Body) -> Body:
         """Return the body of a request whose reference video is the source."""
         requested = requested_of(source)
+        if REFERENCE in body.fields or REFERENCE in body.files:
+            raise InvalidRequestError(f"video and {REFERENCE} both name the video to edit; leave one out", field=REFERENCE)
         if requested["size"] is None:
             raise InvalidRequestError(
                 f"video {source.id} is an audio file; download it, and send it as sound of a new video instead", field="video"
@@ -148,9 +151,12 @@ class DerivedRequests:
             name: value for name, value in _edit_shape(source).items() if body.fields.keys().isdisjoint(INHERITED_UNLESS_SET[name])
         }
         defaults = {"model": source.family, **inherited, **inherited_options(source)}
+        if source.status in LIVE:
+            defaults[REFERENCE] = source.id  # named as a file, for which the job waits
         if not body.is_json:
             defaults = {name: value if isinstance(value, str) else json.dumps(value) for name, value in defaults.items()}
-        return replace(body, fields=defaults | body.fields, files={**body.files, REFERENCE: self._video(source)}, is_edit=True)
+        files = body.files if source.status in LIVE else {**body.files, REFERENCE: self._video(source)}
+        return replace(body, fields=defaults | body.fields, files=files, is_edit=True)
 
     def _plan(self, source: Job, fields: JobFields, change: Callable[[VideoRequest, Family], RequestWithWarnings]) -> PlannedRequest:
         self._reader.check_error(source.family)

@@ -162,6 +162,8 @@ class PlannedRequest:
     metadata: Mapping[str, str] | None = None
     deadline_seconds: float | None = None
     losses: tuple[Loss, ...] = ()
+    input_videos: tuple[str, ...] = ()  # the ids of the videos that it takes as files
+    awaits_source: bool = False  # whether the video that it extends is not completed yet
 
 
 @listing_loras_once()
@@ -395,7 +397,7 @@ class RequestReader:
                 for field, reason in fitted.ineffective_fields(family).items():
                     raise InvalidRequestError(f"{field} changes nothing, since {reason}; leave it out", field=field)
                 refuse_losses((loss for loss in planned.losses if loss.field != "size" or not has_size), allowed=fields.allow_partial)
-                return planned
+                return replace(planned, input_videos=body.input_videos)
 
     def _family_of(self, body: Body) -> Family:
         model = body.fields.get("model", self._default)
@@ -586,7 +588,7 @@ def _request_fields(fields: BaseModel, body: Body, *, family: Family, pipeline: 
     if given.get("size", AUTO) != AUTO:
         width, height = map(int, given["size"].split("x"))
         record |= {"width": width, "height": height}
-    record |= Uploads(given, body.files).read() | {"pipeline": pipeline}
+    record |= Uploads(given, body).read() | {"pipeline": pipeline}
     if "reference_video" in record and is_edit(body, record):
         record.setdefault("frame_rate", clip_rate(record["reference_video"].footage))
     if "seconds" in given:

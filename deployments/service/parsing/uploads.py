@@ -36,6 +36,7 @@ LIST_URL_KEYS = {
 }
 # The video and audio fields, whose content may be too large for a data URL.
 LARGE_MEDIA = tuple(name for name, key in (URL_KEYS | LIST_URL_KEYS).items() if key != "image_url")
+VIDEO_ID = re.compile(r"(video_[0-9a-f]{32})(/last_frame)?")  # names a video, or its last frame, as a file
 URL = re.compile(r"(data|https?):", re.IGNORECASE)
 # The magic bytes of the accepted formats: PNG, JPEG, WebP or WAV, MP4, WebM, MP3 (two forms), FLAC and Ogg.
 MAGIC_BYTES = re.compile(rb"\x89PNG|\xff\xd8\xff|RIFF|....ftyp|\x1a\x45\xdf\xa3|ID3|\xff[\xe2-\xff]|fLaC|OggS", re.DOTALL)
@@ -72,6 +73,8 @@ def unwrap_media(fields: Mapping[str, Any]) -> dict[str, Any]:
 
 def unwrap_medium(medium: Any, key: str) -> Any:
     """Return a medium as {`key`: URL}, if it is one in another form."""
+    if isinstance(medium, str) and VIDEO_ID.fullmatch(medium):
+        return {"file_id": medium}
     if isinstance(medium, str):
         return {key: medium} if URL.match(medium) or _is_file_in_base64(medium) else medium
     if not isinstance(medium, Mapping):
@@ -225,12 +228,13 @@ def _way_to_send(name: str) -> str:
 
 
 class Uploads:
-    """The media of one body. `given`: its validated fields; `files`: its files by name."""
+    """The media of one body. `given` are its validated fields."""
 
-    def __init__(self, given: Mapping[str, Any], files: Mapping[str, bytes]) -> None:
+    def __init__(self, given: Mapping[str, Any], body: Body) -> None:
         self._given = given
-        self._files = files
-        self._unused = dict(files)
+        self._files = body.files
+        self._unused = dict(body.files)
+        self._placeholders = body.placeholders
 
     def read(self) -> dict[str, Any]:
         """Return the request's media fields. Raises InvalidRequestError for invalid media, and for files that no field names.
@@ -246,21 +250,26 @@ class Uploads:
         if self._unused:
             name = next(iter(self._unused))
             raise InvalidRequestError(f"{name} is not a file of a request: {_way_to_send(name)}", field=name)
-        media = check_media(images=images, footage=videos, audio=audios)
-        checked = {**media.images, **media.footage, **media.audio}
+        checked = self._check(images=images, footage=videos, audio=audios)
         fields: dict[str, Any] = {name: checked[name] for name in ("last_frame", "mask", "mask_video") if name in checked}
         fields |= {name: tuple(checked[at] for at in lists[name]) for name in MAX_REFERENCES if lists[name]}
-        if (image := media.images.get("input_reference")) is not None:
+        if (image := checked.get("input_reference")) is not None:
             fields["image"] = FirstFrame(picture=image, strength=self._given.get("image_strength", 1.0))
         if lists["keyframes"]:
             keyframes = zip(lists["keyframes"], self._given["keyframes"], strict=True)
-            frames = (Keyframe(picture=media.images[at], frame=sent.frame, strength=sent.strength) for at, sent in keyframes)
+            frames = (Keyframe(picture=checked[at], frame=sent.frame, strength=sent.strength) for at, sent in keyframes)
             fields["keyframes"] = tuple(frames)
-        if (footage := media.footage.get("reference_video")) is not None:
+        if (footage := checked.get("reference_video")) is not None:
             fields["reference_video"] = Reference(footage=footage, strength=self._given.get("reference_strength", 1.0))
-        if (heard := media.audio.get("sound")) is not None:
+        if (heard := checked.get("sound")) is not None:
             fields["sound"] = GivenAudio(sound=heard)
         return fields
+
+    def _check(self, **sent: Mapping[str, bytes]) -> dict[str, Any]:
+        """Return the checked media by their paths. A placeholder has no content to check."""
+        awaited = {at: self._placeholders[data] for files in sent.values() for at, data in files.items() if data in self._placeholders}
+        media = check_media(**{kind: {at: data for at, data in files.items() if at not in awaited} for kind, files in sent.items()})
+        return {**awaited, **media.images, **media.footage, **media.audio}
 
     def _find(self, name: str, *, strength: str = "", what: str = "") -> dict[str, bytes]:
         """Return the file or the decoded data URL of a field, if it has one."""

@@ -11,13 +11,15 @@ from aiprod_components.errors import InvalidRequestError, shown
 from deployments.config.settings import AnalyticsArgs
 from deployments.jobs.analytics import DAY
 from deployments.jobs.db.database import Database
-from deployments.jobs.usage import GROUPS, UsageQuery, UsageRow, read_usage, report_columns
+from deployments.jobs.usage import GROUPS, METADATA_GROUP, UsageQuery, UsageRow, read_usage, report_columns
 from deployments.service.auth import Caller
 from deployments.service.filters import TIME_FORMATS, KeyId, Name, read_period, stored_name, visible_tenant
 from deployments.service.parsing.model_names import ModelNames
 from deployments.service.reports.query_queue import ReportQueue
 
 DEFAULT_PERIOD_DAYS = 30  # the default length of a report's period
+GROUP_NAMES = f"{', '.join(GROUPS)}, {METADATA_GROUP}KEY"
+MAX_METADATA_GROUPS = 4  # each is a join
 FORMULA_STARTS = ("=", "+", "-", "@")  # spreadsheets run a CSV cell that starts with one of these as a formula
 
 
@@ -34,7 +36,7 @@ class UsageFields(BaseModel):
     )
     group_by: list[str] = Field(
         default=["tenant", "key", "user"],
-        description=f"Some of {', '.join(GROUPS)}; repeated, or with commas.",
+        description=f"Some of {GROUP_NAMES}; repeated, or with commas.",
     )
     tenant: Name | None = Field(default=None, description="Count only this tenant's jobs.")
     key: KeyId | None = Field(default=None, description="Count only the jobs of this key id.")
@@ -109,9 +111,10 @@ def _guard_cell(value: object) -> object:
 def _read_groups(texts: list[str]) -> list[str]:
     names = [name.strip() for text in texts for name in text.split(",")]
     for name in names:
-        if name not in GROUPS:
-            message = f"group_by must be some of {', '.join(GROUPS)}, got {shown(name)}"
-            raise InvalidRequestError(message, field="group_by")
+        if name not in GROUPS and not name.startswith(METADATA_GROUP):
+            raise InvalidRequestError(f"group_by must be some of {GROUP_NAMES}, got {shown(name)}", field="group_by")
+    if (count := len(set(names) - GROUPS.keys())) > MAX_METADATA_GROUPS:
+        raise InvalidRequestError(f"group_by takes at most {MAX_METADATA_GROUPS} keys of metadata, got {count}", field="group_by")
     return list(dict.fromkeys(names))
 
 

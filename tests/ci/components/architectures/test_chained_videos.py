@@ -189,5 +189,5 @@ def test_its_video_is_not_extended_either(serve):
 def test_a_mask_video_is_refused_beyond_one_chunk(serve):
     served = serve("wan-vace")
     clip = sent_video([pattern(served.side)] * 25)
-    with pytest.raises(InvalidRequestError, match="mask_video is for at most 17 frames, and this video has 25; .*still mask"):
+    with pytest.raises(InvalidRequestError, match=r"mask_video is for at most 17 frames, and this video has 25; .*still mask"):
         served.read(num_frames=25, reference_video=clip, mask_video=clip)

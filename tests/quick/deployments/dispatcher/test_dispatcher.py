@@ -3,6 +3,7 @@
 import asyncio
 import gc
 from collections import Counter
+from dataclasses import replace
 
 import obstore
 import pytest
@@ -14,7 +15,7 @@ from aiprod_components.errors import CheckpointError, NumericalError, Unavailabl
 from deployments.config.settings import ApiArgs, FamilyArgs
 from deployments.dispatcher import dispatcher as module
 from deployments.dispatcher import retry_rules
-from deployments.jobs.records import COMPLETED, FAILED, Claim
+from deployments.jobs.records import COMPLETED, FAILED, WAITING_FOR, AwaitedVideo, Claim
 from deployments.messages.orders import ForJob, Report
 from deployments.messages.weights import WeightFingerprints
 from deployments.results.erasure import Eraser
@@ -63,6 +64,21 @@ def test_a_job_is_made_step_by_step_and_published(args, monkeypatch):
     job = outcome(args, stages, monkeypatch)
     assert (job.status, stages.runs) == (COMPLETED, ["prompt", "draft", "doubled", "refined", "video"])
     assert [receipt["step"] for receipt in job.receipts] == stages.runs and job.output["frames_digest"] == "frames"
+
+
+def test_a_job_that_waits_for_another_starts_after_it(args, monkeypatch):
+    async def run():
+        async with working(args, stages, monkeypatch) as dispatcher:
+            source = new_job(1)
+            waiting = replace(new_job(2, seed=2), shown={WAITING_FOR: [source.id]}, awaited=(AwaitedVideo(source.id, "latents"),))
+            with dispatcher.storage.database.write():
+                for job in (waiting, source):
+                    dispatcher.storage.jobs.create(job)
+            return await ended(dispatcher, source.id), await ended(dispatcher, waiting.id)
+
+    stages = Stages()
+    source, waiting = asyncio.run(run())
+    assert (waiting.status, waiting.attempt, waiting.waiting_for) == (COMPLETED, 1, []) and waiting.started_at >= source.completed_at
 
 
 def test_another_family_makes_the_first_frame(args, monkeypatch):

@@ -47,6 +47,19 @@ def keep_step(storage, tenant, name, owner=None):
     return step_key(*key)
 
 
+def test_an_end_users_metadata_leaves_the_usage_records_and_so_does_a_video_made_of_theirs(site):
+    source = finished(site, end_user=ANNA, shown={"prompt": "a ball", "metadata": {"order": SECRET}})
+    finished(site, shown={"prompt": "a box", "input_video_ids": [source], "metadata": {"order": SECRET}})
+    other = finished(site, end_user="bob", shown={"prompt": "a ball", "metadata": {"order": "7"}})
+    erasure = Erasure(site.storage, "ada", [ANNA])
+    erasure.erase(erasure.survey())
+    assert site.listed() == {other} and tables_with(site.storage, SECRET) == set()
+    assert [(row["metadata.order"], row["completed"]) for row in site.get("usage", group_by="metadata.order")["data"]] == [
+        (None, 2),
+        ("7", 1),
+    ]
+
+
 def test_an_end_user_goes_with_all_that_was_made_from_their_jobs(site):
     shown = {"prompt": f"a ball in {SECRET}"}
     hook = f"https://ada.example/{SECRET}"

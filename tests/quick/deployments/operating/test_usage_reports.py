@@ -47,6 +47,20 @@ def test_a_request_counts_for_its_key_and_user_also_once_its_video_is_deleted(si
     }
 
 
+def test_usage_is_grouped_by_keys_of_metadata_of_any_spelling(site):
+    odd = 'a "key" $.with[0] marks'
+    for metadata in ({"order": "1", odd: "x"}, {"order": "1", "\0": "a", "\ud800": "b"}, {"order": "2"}, {}):
+        end_at(site, "2025-11-05T12:00Z", shown={"prompt": "a ball", "metadata": metadata})
+    rows = site.get("usage", **NOVEMBER, group_by="metadata.order")["data"]
+    assert [(row["metadata.order"], row["completed"], row["gpu_seconds"]) for row in rows] == [
+        (None, 1, 7200),
+        ("1", 2, 14400),
+        ("2", 1, 7200),
+    ]
+    rows = site.get("usage", **NOVEMBER, group_by=f"metadata.order,metadata.{odd}")["data"]
+    assert [(row["metadata.order"], row[f"metadata.{odd}"]) for row in rows] == [(None, None), ("1", None), ("1", "x"), ("2", None)]
+
+
 def test_a_period_has_exactly_the_jobs_that_ended_in_it(site):
     times = ("10-31T23:59:59.9", "11-01T00:00", "11-30T23:59:59.9", "12-01T00:00")
     for time in times:

@@ -133,10 +133,12 @@ def test_files_are_listed_and_kept_as_long_as_asked(client, target):
 
 
 def test_usage_is_that_of_http(api, client):
-    finished(client, "a ball", more={"user": "customer"})
-    report = client.usage(pb.GetUsageRequest(user="customer", group_by=["user", "model"]))
-    (expected,) = api.client().get("/v1/usage?user=customer&group_by=user,model").json()["data"]
+    finished(client, "a ball", more={"user": "customer", "metadata": {"order": "7"}})
+    groups = ["user", "model", "metadata.order", "metadata.absent"]
+    report = client.usage(pb.GetUsageRequest(user="customer", group_by=groups))
+    (expected,) = api.client().get("/v1/usage", params={"user": "customer", "group_by": groups}).json()["data"]
     (row,) = report.data
+    assert dict(row.metadata) == {"order": "7"} and expected["metadata.order"] == "7"
     assert (row.user, row.model, row.completed, row.cost) == ("customer", "miniature", 1, expected["cost"])
     assert list(report.columns) == list(expected)
 

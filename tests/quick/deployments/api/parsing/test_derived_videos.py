@@ -83,7 +83,6 @@ def test_a_source_that_cannot_be_used_is_refused_with_the_way_out(api: Api) -> N
     still, longest, waiting = made(api, num_frames=1), made(api, num_frames=241), made(api)
     for _ in range(2):
         api.finish(api.claim())
-    assert mentions(refusal(waiting, "video"), f"{waiting['id']} is queued ... wait")
     api.client().post(f"/v1/videos/{waiting['id']}/cancel")
     for message in (refusal(waiting, "video"), api.client().get(f"/v1/videos/{waiting['id']}/content").json()["detail"]):
         assert mentions(message, f"{waiting['id']} is cancelled ... make it again")
