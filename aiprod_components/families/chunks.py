@@ -7,6 +7,7 @@ from aiprod_components.families.limits import Limits
 from aiprod_components.values import LatentGrid
 
 MAX_CHAINED_SECONDS = 120  # of a video that is chained from a model's image-to-video, at the model's own frame rate
+MAX_SECONDS_AT_ANY_RATE = 600.0  # the longest video that can be the input of another request
 
 
 @dataclass(frozen=True)
@@ -76,4 +77,4 @@ UNCHAINED = Chaining(window=2**31, overlap=0)  # for models that make every vide
 def chained_limits(limits: Limits, grid: LatentGrid, *, frame_rate: float) -> Limits:
     """Return the limits of a model whose videos are chained, from those of one chunk."""
     added_latents = (MAX_CHAINED_SECONDS * frame_rate - limits.max_frames) / grid.time
-    return replace(limits, max_frames=limits.max_frames + grid.time * math.ceil(added_latents))
+    return replace(limits, max_frames=limits.max_frames + grid.time * math.ceil(added_latents), max_seconds=MAX_SECONDS_AT_ANY_RATE)

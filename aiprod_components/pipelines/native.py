@@ -173,8 +173,8 @@ class Native(Extendable, frozen=True):
 
     def check(self, family: Family) -> None:
         super().check(family)
-        if self.mask_video is not None and self.num_frames > family.max_chunk_frames:
-            problem = f"mask_video is for at most {family.max_chunk_frames} frames, and this video has {self.num_frames}"
+        if self.mask_video is not None and (chunks := len(self.spans(family))) > 1:
+            problem = f"mask_video is for one chunk of at most {family.max_chunk_frames} frames, and this video has {chunks}"
             raise InvalidRequestError(problem, field="mask_video", hint=MASK_VIDEO_HINT)
         check_text(self.negative_prompt, family=family, field="negative_prompt")
         if self.sigmas is None:

@@ -15,7 +15,7 @@ from typing import Any
 from sqlalchemy import ColumnElement, Connection, Table, and_, case, delete, func, insert, not_, select, true
 
 from deployments.jobs.db.clock import Clock
-from deployments.jobs.db.database import Database
+from deployments.jobs.db.database import Database, Upsert
 from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, Job, StepReceipt
 from deployments.jobs.tables import as_storable, ended_findings, ended_jobs, ended_metadata, ended_steps
 from deployments.scheduling.job_priority import JobClass
@@ -25,7 +25,7 @@ HOUR = 3600
 EPOCH = date(1970, 1, 1)  # the tables store a day as the number of days since this date
 ADD_JOBS = insert(ended_jobs)
 ADD_STEPS = insert(ended_steps)
-ADD_METADATA = insert(ended_metadata)
+ADD_METADATA = Upsert(ended_metadata, lambda new: {"day": new.day})  # a retry through 0.4.0 leaves the rows of the earlier end
 ADD_FINDINGS = insert(ended_findings)
 
 
@@ -138,7 +138,7 @@ def record_ended(connection: Connection, ended: Sequence[Job]) -> None:
     if findings := [_finding_row(job, finding["kind"]) for job in ended for finding in (job.output or {}).get("findings") or ()]:
         connection.execute(ADD_FINDINGS, findings)
     if metadata := [row for job in ended for row in _metadata_rows(job)]:
-        connection.execute(ADD_METADATA, metadata)
+        ADD_METADATA(connection, metadata)
 
 
 def _job_row(job: Job) -> dict[str, Any]:
@@ -155,9 +155,15 @@ def _job_row(job: Job) -> dict[str, Any]:
         "error": (job.error or {}).get("code"),
         "wait_seconds": None if job.started_at is None or job.job_class is JobClass.BATCH else job.started_at - job.queued_at,
         "total_seconds": job.ended_at - job.queued_at,
-        # A failed job may have been tried several times, and counts whole.
-        "cost": job.cost * job.progress.get("percent", 0) / 100 if job.status == CANCELLED else job.cost,
+        "cost": _counted_cost(job),
     }
+
+
+def _counted_cost(job: Job) -> float:
+    """A failed job may have been tried several times, and counts whole. One that never got its input has not been tried."""
+    if job.waiting_for:
+        return 0.0
+    return job.cost * job.progress.get("percent", 0) / 100 if job.status == CANCELLED else job.cost
 
 
 def _step_row(job: Job, place: int, receipt: StepReceipt) -> dict[str, Any]:

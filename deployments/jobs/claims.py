@@ -52,6 +52,7 @@ from deployments.jobs.tables import (
     IS_OF_CLASS,
     accounts,
     batches,
+    has_its_inputs,
     is_claimed,
     is_interactive,
     is_paused,
@@ -209,7 +210,7 @@ def _queue_order() -> Select[str, str, float, int]:
     start = later_of(_latest(accounts.c.virtual_time, job_class), FINISH_TAG) + before / WEIGHT
     is_sample = or_(func.row_number().over(**own) % SAMPLE_STRIDE == 1, func.lead(jobs.c.id).over(**own).is_(None))
     tagged = select(jobs.c.id, jobs.c.tenant, jobs.c.rank, jobs.c.created_at, start.label("start"), is_sample.label("is_sample"))
-    job = tagged.select_from(_with_accounts(jobs, job_class)).where(is_queued, is_interactive).subquery().c
+    job = tagged.select_from(_with_accounts(jobs, job_class)).where(is_queued, is_interactive, has_its_inputs).subquery().c
     # A job that was charged before has the start tag of its tenant's next one, and must stay ahead of it.
     since = func.max(job.created_at).over(partition_by=(job.tenant, job.start), order_by=(job.rank, job.id))
     job = select(*job, since.label("since")).subquery().c

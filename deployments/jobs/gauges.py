@@ -14,6 +14,7 @@ from deployments.jobs.tables import (
     cached_bytes,
     ended_jobs,
     files,
+    has_its_inputs,
     is_claimed,
     is_interactive,
     is_paused,
@@ -92,7 +93,9 @@ class GaugeReader:
         return QueueSnapshot(dict(counts), bool(paused))
 
     def read(self) -> Gauges:
-        waiting = select(jobs.c.family, func.count(), Clock() - func.min(queued_at)).where(is_queued, is_interactive)
+        # A job may wait long for other videos on an idle server. Its wait in the queue begins when it has them.
+        since = case((~has_its_inputs, Clock()), (jobs.c.attempt == 0, jobs.c.not_before), else_=queued_at)
+        waiting = select(jobs.c.family, func.count(), Clock() - func.min(since)).where(is_queued, is_interactive)
         age = Clock() - func.min(jobs.c.started_at)
         claimed = select(jobs.c.family, jobs.c.begun, func.count(), age).where(is_claimed, is_interactive)
         events = select(func.count(outbox.c.due_at), func.count())

@@ -16,12 +16,12 @@ from deployments.jobs.batches import DEFERRED
 from deployments.jobs.db.clock import Clock
 from deployments.jobs.db.database import Database
 from deployments.jobs.records import COMPLETED, Job, StepReceipt
-from deployments.jobs.tables import NEVER, batch_lines, batches, is_claimed, is_paused, is_queued, is_unfinished_batch, jobs
+from deployments.jobs.tables import batch_lines, batches, has_its_inputs, is_claimed, is_paused, is_queued, is_unfinished_batch, jobs
 from deployments.jobs.transitions import JOB_COLUMNS
 
 _is_new = jobs.c.attempt == literal_column("0")  # the job has never been claimed
 _has_work = jobs.c.work.is_not(None)  # false for jobs from older releases, which did not record `work`
-_may_start = and_(~is_paused, jobs.c.not_before < NEVER)  # the queue is not paused, and the job waits for no other video
+_may_start = and_(~is_paused, has_its_inputs)  # the queue is not paused, and the job waits for no other video
 # The columns of a `StartedJob`. The column `stages` holds the receipts.
 _started = select(jobs.c.family, jobs.c.work, jobs.c.stages, jobs.c.progress, jobs.c.deadline).where(_has_work)
 # The number of queued jobs that have never been claimed, grouped by family, work and deadline.

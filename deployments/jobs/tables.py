@@ -151,6 +151,7 @@ awaited_videos = Table(
     Column("kind", SafeText, primary_key=True),
 )
 NEVER = 1e12  # the `not_before` of a job that waits for a video. No dispatcher claims it then, whatever its release.
+has_its_inputs = jobs.c.not_before < NEVER
 
 # Missing rows and values mean the defaults of `QueueArgs`. Creating a job, a file or a batch locks its tenant's row.
 tenants = Table(

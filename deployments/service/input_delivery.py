@@ -4,19 +4,29 @@ A video's file is copied into the job's uploads. From then on the job is like on
 Any number of processes may deliver at once: the first to write the job's row wins, and all write the same files.
 """
 
-import hashlib
 from collections.abc import Collection
 from dataclasses import replace
 from typing import Any
 
-from aiprod_components.errors import AiprodError, InputFailedError, InvalidRequestError
+from aiprod_components.errors import (
+    AiprodError,
+    DatabaseUnavailableError,
+    InputFailedError,
+    InvalidRequestError,
+    LoraChangingError,
+    MissingArtifactError,
+    PluginMissingError,
+    StorageFullError,
+    StoreRefusedError,
+    StoreUnavailableError,
+)
 from aiprod_components.media.uploads import check_media
 from aiprod_components.pipelines.request.storage import with_upload
 from deployments.failures import is_transient
 from deployments.jobs.records import COMPLETED, FAILED, IS_PARTIAL, LIVE, QUEUED, WAITING_FOR, AwaitedVideo, Job
 from deployments.jobs.tables import jobs
 from deployments.results.index import ResultIndex
-from deployments.service.input_videos import AUDIO, LATENTS, VIDEO, InputVideos, Medium, placeholder_data
+from deployments.service.input_videos import AUDIO, LATENTS, VIDEO, InputVideos, Medium, placeholder_digest
 from deployments.service.job_plans import load_job_request
 from deployments.service.parsing.job_options import JobFields
 from deployments.service.parsing.request_reader import plan_request
@@ -25,6 +35,7 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
+AFFECT_ALL_JOBS = (DatabaseUnavailableError, StoreUnavailableError, StoreRefusedError, StorageFullError)
 MAX_CAUSE_LENGTH = 1000  # in a chain of failures, each message ends with the one before
 
 
@@ -36,17 +47,22 @@ class InputDelivery:
         self._storage = videos.storage
 
     def deliver_due(self, source: str | None = None) -> list[Job]:
-        """Serve all such jobs, or those that wait for `source`, and return those that have failed. Raises transient errors."""
+        """Serve all such jobs, or those that wait for `source`, and return those that have failed. Raises AFFECT_ALL_JOBS."""
         failed: list[Job] = []
         for job_id, awaited in self._storage.awaited.due(source).items():
             if (job := self._storage.jobs.get(job_id)) is None or job.status != QUEUED:
                 continue
             try:
                 self._deliver(job, [each for each in awaited if each.source in job.waiting_for])
-            except Exception as error:
+            except AFFECT_ALL_JOBS:
+                raise
+            except MissingArtifactError:
+                failed += self._fail(job, InvalidRequestError("an upload of this job does not exist any more", hint="send it again"))
+            except Exception as error:  # noqa: BLE001 - one job must not hold up the others
                 if is_transient(error):
-                    raise
-                failed += self._fail(job, error)
+                    log.warning("job %s could not get its input yet: %s", job.id, error)
+                else:
+                    failed += self._fail(job, error)
         return failed
 
     def _deliver(self, job: Job, awaited: Collection[AwaitedVideo]) -> None:
@@ -58,8 +74,7 @@ class InputDelivery:
         for each in awaited:
             source = _completed(each.source, sources[each.source])
             if each.kind != LATENTS:
-                placeholder = hashlib.sha256(placeholder_data(each)).hexdigest()
-                record = with_upload(record, self._copy(source, each.kind, to=job), instead_of=placeholder)
+                record = with_upload(record, self._copy(source, each.kind, to=job), instead_of=placeholder_digest(each))
         shown = {name: value for name, value in job.shown.items() if name != WAITING_FOR}
         if still_awaited := [each for each in job.waiting_for if each not in sources]:
             shown[WAITING_FOR] = still_awaited
@@ -86,8 +101,11 @@ class InputDelivery:
         known: list[str] = job.shown.get("warnings", [])
         if (family := self._videos.families.get(job.family)) is None:
             return known
-        request = load_job_request(job, family=family, storage=self._storage)
-        planned = plan_request(request, family=family, families=self._videos.families, options=JobFields())
+        try:
+            request = load_job_request(job, family=family, storage=self._storage)
+            planned = plan_request(request, family=family, families=self._videos.families, options=JobFields())
+        except LoraChangingError, PluginMissingError:  # a dispatcher waits for these, within its limits
+            return known
         for loss in planned.losses:
             if loss not in known and loss.field != "size" and not job.shown.get(IS_PARTIAL):
                 raise InvalidRequestError(str(loss), field=loss.field)

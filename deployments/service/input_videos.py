@@ -14,7 +14,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.pipelines.features.first_frame import plan_video
 from aiprod_components.pipelines.features.plugin_stages import find_encoding
 from aiprod_components.pipelines.request.storage import load_request
-from aiprod_components.values import NPY, PLACEHOLDER, Footage, InputAudio, InputImage, VideoShape, footage_shape
+from aiprod_components.values import NPY, PLACEHOLDER, Footage, InputAudio, InputImage, Upload, VideoShape, footage_shape
 from deployments.jobs.records import AwaitedVideo, Job
 from deployments.service.content import LAST_FRAME, read_last_frame, read_video
 from deployments.service.documents.videos import requested_of
@@ -98,6 +98,19 @@ def kind_for(source: Job, *, url_key: str, is_last_frame: bool, field: str) -> s
 
 def placeholder_data(awaited: AwaitedVideo) -> bytes:
     return PLACEHOLDER + f"by {awaited.source} as {awaited.kind}".encode()
+
+
+def awaited_ids(job: Job) -> dict[str, str]:
+    """Return how a request names each file that a job still waits for, by the digest of its placeholder."""
+    return {
+        placeholder_digest(AwaitedVideo(source, kind)): f"{source}/{LAST_FRAME}" if kind == LAST_FRAME else source
+        for source in job.waiting_for
+        for kind in (IMAGE, VIDEO, AUDIO, LAST_FRAME)
+    }
+
+
+def placeholder_digest(awaited: AwaitedVideo) -> str:
+    return Upload(placeholder_data(awaited)).digest
 
 
 def awaited_among(uploads: Iterable[bytes]) -> list[AwaitedVideo]:

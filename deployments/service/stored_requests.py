@@ -18,6 +18,7 @@ from aiprod_components.plan import describe
 from deployments.config.settings import ApiArgs
 from deployments.jobs.records import COMPLETED, IS_PARTIAL, Job
 from deployments.service.content import Content
+from deployments.service.input_videos import awaited_ids
 from deployments.service.job_plans import add_moderation_steps
 from deployments.service.parsing.job_options import inherited_options
 from deployments.service.parsing.request_reader import RENAMED, RequestReader
@@ -100,6 +101,8 @@ def find_upload(job: Job, name: str, store: ArtifactStore) -> Content:
     if name not in uploads:
         there = f"its files are {', '.join(uploads)}" if uploads else "it has none"
         raise NotFoundError(f"the request of video {job.id} has no file {shown(name)}; {there}", field="name")
+    if awaited := awaited_ids(job).get(uploads[name]):
+        raise ConflictError(f"the file {name} of video {job.id} is to be {awaited}, which it has not got", field="name")
     key = upload_key(job.id, uploads[name])
     if (stat := store.stat(key)) is None:
         raise NotFoundError(f"the file {name} of video {job.id} does not exist any more", field="name")
@@ -114,11 +117,26 @@ def _rebuild_request(job: Job, request: VideoRequest, family: Family) -> tuple[s
         of_plugins = request.model_dump(mode="json", include=set(family.plugins.field_names))
         fields = _client_fields({name: value for name, value in needed.items() if name not in of_plugins})
         fields |= {name: value for name, value in of_plugins.items() if name in needed}
+        _name_awaited_videos(job, fields, files)
         return "/v1/videos", {"model": f"{job.family}/{job.pipeline}", **fields, **inherited_options(job)}, files
     if job.extended_from is None:
         return f"/v1/videos/{job.id}/remix", {"prompt": request.prompt}, {}
     seconds = (request.num_frames - job.record["extends"][-1]) / request.frame_rate
     return "/v1/videos/extensions", {"video": {"id": job.extended_from}, "prompt": request.prompts[-1], "seconds": seconds}, {}
+
+
+def _name_awaited_videos(job: Job, fields: Fields, files: dict[str, str]) -> None:
+    """Move the files that a job still waits for out of `files`, and name their videos in `fields`."""
+    ids = awaited_ids(job)
+    awaited = {place: ids[digest] for place, _, digest in _uploads(job.record) if digest in ids}
+    rows = [row for value in fields.values() if isinstance(value, list) for row in value if isinstance(row, dict)]
+    for place, video in awaited.items():
+        del files[place]
+        if (row := next((row for row in rows if row.get("file") == place), None)) is None:
+            fields[place] = video
+        else:
+            del row["file"]
+            row["file_id"] = video
 
 
 def _without_defaults(request: VideoRequest, family: Family) -> Fields:

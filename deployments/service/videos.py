@@ -213,7 +213,7 @@ class VideoService:
             source, rest = await self._find_source(body, caller)
             if source is None:
                 raise InvalidRequestError(
-                    'video must be {"id": …} of a finished video here; an upload has no latents to carry on', field="video"
+                    'video must be {"id": …} of one of your videos here; an upload has no latents to carry on', field="video"
                 )
             async with self._threads.reserve(caller.tenant, media=needs_media(source.record)) as run:
                 return await run(self._derived(charge).extend, source, rest), source
@@ -271,8 +271,9 @@ class VideoService:
         if job.status in LIVE:
             await end()
         # Jobs that wait for this video get their copies first: a client may delete it as soon as it has downloaded it.
-        for failed in await in_store_thread(self._delivery.deliver_due, job.id, seconds=None):
-            record_job(failed)
+        with suppress(StorageFullError):  # then they fail, since the deletion is what frees space
+            for failed in await in_store_thread(self._delivery.deliver_due, job.id, seconds=None):
+                record_job(failed)
         while not await in_store_thread(self._eraser.erase, [job.id]):
             await end()  # an operator has just retried it
         return {"id": job.id, "object": "video.deleted", "deleted": True}

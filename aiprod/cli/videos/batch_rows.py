@@ -24,7 +24,7 @@ from aiprod.cli.videos.inline_options import split_prompt
 from aiprod.cli.videos.outputs import IMAGE_FORMATS, with_image_defaults
 from aiprod.cli.videos.prompt_files import PROMPT_COLUMN_HINT, Say, read_prompt_file
 from aiprod_client.batches import MAX_LINES
-from aiprod_client.settings import VideoSettings
+from aiprod_client.settings import VideoSettings, is_video_id
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.files.tables.records import Record
 from aiprod_components.files.text_files import same_name
@@ -270,6 +270,8 @@ class _RowReader:
     def _medium(self, value: Any, key: str) -> Any:
         if not isinstance(value, str) or URL.match(value):
             return value
+        if is_video_id(value) and not (self._folder / value).exists():
+            return {"file_id": value}
         if value not in self._files:
             self._files[value] = _find_medium(value, self._folder)
         return {key: self._files[value]}

@@ -43,7 +43,7 @@ DECODERS = (*CODECS, "libdav1d")  # libdav1d decodes AV1
 ALPHA_DECODERS = {"vp8": "libvpx", "vp9": "libvpx-vp9"}  # decoders for transparent videos: FFmpeg's built-in ones ignore alpha
 # The limits on uploads. They are high enough that any video that a served model has made can be uploaded again.
 MAX_BYTES = 500_000_000  # a minute at 66 Mbit a second
-MAX_SECONDS = 600  # a generated video lasts at most 481 seconds: 481 frames at 1 frame per second
+MAX_SECONDS = 600  # no generated video is longer, even at 1 frame per second
 MAX_RATE = 240  # frames per second
 MAX_FRAMES = 60 * MAX_RATE  # a minute at the highest frame rate; a longer video needs a lower rate
 MAX_DECODED_PIXELS = 60 * 120 * 4096 * 2304  # pixels in all frames: a minute of 4K at 120 frames a second

@@ -79,12 +79,14 @@ def split_source(body: Body) -> tuple[str | None, Body]:
     if "video" in files and video is None:
         files[REFERENCE] = files.pop("video")
         return None, replace(body, fields=fields, files=files, is_edit=True)
+    if isinstance(video, Mapping) and set(video) == {"file_id"} and str(video["file_id"]).startswith("video_"):
+        video = {"id": video["file_id"]}
     if isinstance(video, Mapping) and set(video) in ({"video_url"}, {"file_id"}):
         return None, replace(body, fields={**fields, REFERENCE: dict(video)}, is_edit=True)
     if isinstance(video, Mapping) and set(video) == {"id"} and isinstance(video["id"], str):
         return video["id"], replace(body, fields=fields)
     given = "nothing" if video is None else shown(video)
-    raise InvalidRequestError(f'video must be {{"id": …}} of a finished video, or a file in a multipart body, got {given}', field="video")
+    raise InvalidRequestError(f'video must be {{"id": …}} of one of your videos, or a file in a multipart body, got {given}', field="video")
 
 
 class DerivedRequests:

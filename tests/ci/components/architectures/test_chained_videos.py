@@ -16,6 +16,7 @@ from aiprod.capacity.rehearsal.runner import Rehearsal
 from aiprod_components.calls import Sample
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.local import NoProgress
+from aiprod_components.media.readers import video_probe
 from aiprod_components.pipelines.request.derived import extend_request
 from aiprod_components.plan import fill, identify
 from deployments.service.parsing.request_reader import RequestReader
@@ -189,5 +190,13 @@ def test_its_video_is_not_extended_either(serve):
 def test_a_mask_video_is_refused_beyond_one_chunk(serve):
     served = serve("wan-vace")
     clip = sent_video([pattern(served.side)] * 25)
-    with pytest.raises(InvalidRequestError, match=r"mask_video is for at most 17 frames, and this video has 25; .*still mask"):
+    with pytest.raises(InvalidRequestError, match=r"mask_video is for one chunk of at most 17 frames, and this video has 2; .*still mask"):
         served.read(num_frames=25, reference_video=clip, mask_video=clip)
+    short = served.read(num_frames=9, reference_video=clip, mask_video=clip, allow_partial=True).request
+    with pytest.raises(InvalidRequestError, match="mask_video is for one chunk"):
+        extend_request(short, prompt="more", num_frames=4, family=served.family).plan(served.family)
+
+
+def test_no_video_is_too_long_to_be_the_input_of_another(serve):
+    with pytest.raises(InvalidRequestError, match=f"at most {video_probe.MAX_SECONDS} seconds"):
+        serve("wan-2.2-5b").read(num_frames=801, fps=1)

@@ -1,6 +1,7 @@
 """A video's id goes wherever a file goes, also while that video is queued. The tests take the dispatcher's part."""
 
 import io
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
@@ -9,14 +10,16 @@ from PIL import Image
 
 from aiprod_client import VideoSettings
 from aiprod_client.grpc_client import ask_for
+from aiprod_components.errors import StorageFullError
 from aiprod_components.media.output.encode import encode_chunks
 from deployments.jobs.records import Claim
 from deployments.results.index import Key, ResultIndex, Role
 from deployments.service.input_delivery import InputDelivery
 from deployments.service.input_videos import InputVideos
 from deployments.service.job_plans import load_job_request
+from deployments.storage.artifacts import ArtifactStore, upload_folder
 from testbed.servers.api import FAMILY
-from tests.support.bodies import picture
+from tests.support.bodies import image_url, picture
 from tests.support.deployments.api.asking import NOBODY, SMALL, made
 from tests.support.wording import mentions
 
@@ -162,6 +165,57 @@ def test_a_job_fails_when_its_video_is_cancelled(api, method):
     assert mentions(shown(api, video)["error"]["message"], f"{source['id']}, was cancelled")
     refused = api.client().post("/v1/videos", json={**SMALL, "input_reference": f"{source['id']}/last_frame"})
     assert refused.status_code == (409 if method == "POST" else 404)
+
+
+def test_a_job_that_never_got_its_input_costs_nothing(api):
+    source = made(api)
+    after(api, source)
+    api.client().post(f"/v1/videos/{source['id']}/cancel")
+    deliver(api)
+    (row,) = api.client().get("/v1/usage").json()["data"]
+    assert (row["cancelled"], row["failed"], row["cost"]) == (1, 1, 0)
+
+
+def test_a_waiting_job_takes_no_place_in_the_queue_and_does_not_age_it(api):
+    source = made(api)
+    after(api, source)
+    api.claim()
+    assert api.storage.gauges.read().oldest == {"miniature": pytest.approx(0, abs=1e-3)}
+    assert made(api)["queue_position"] == 1
+
+
+def test_the_stored_request_of_a_waiting_job_names_its_videos(api):
+    source = f"{made(api)['id']}/last_frame"
+    plain = made(api, input_reference=source)
+    listed = made(api, keyframes=[{"frame": 4, "file_id": source}], num_inference_steps=None)
+    for video in (plain, listed):
+        stored = api.client().get(f"/v1/videos/{video['id']}/request").json()
+        again = api.client().post(stored["path"], json=stored["fields"]).json()
+        assert stored["files"] == {} and request_of(api, again) == request_of(api, video)
+    assert api.client().get(f"/v1/videos/{plain['id']}/uploads/input_reference").status_code == 409
+
+
+def test_an_edit_by_a_bare_id_inherits_from_its_source(api):
+    source = made(api, **WIDE, metadata={"order": "7"})
+    edit = api.client().post("/v1/videos/edits", json={"prompt": "a box", "video": source["id"]}).json()
+    assert (edit["size"], edit["metadata"]) == ("96x64", {"order": "7"})
+
+
+def test_a_lost_upload_fails_only_its_job(api):
+    source = made(api, **WIDE)
+    keyframes = [{"frame": 0, "file_id": f"{source['id']}/last_frame"}, {"frame": 4, **image_url(picture(64, 64))}]
+    damaged, healthy = (made(api, keyframes=keyframes, num_inference_steps=None) for _ in range(2))
+    api.storage.artifacts.delete_under(upload_folder(damaged["id"]))
+    finish(api)
+    assert [job.id for job in deliver(api)] == [damaged["id"]] and api.claim().id == healthy["id"]
+
+
+def test_a_full_disk_does_not_refuse_the_deletion_of_an_awaited_video(api, monkeypatch):
+    source = made(api, **WIDE)
+    after(api, source)
+    finish(api)
+    monkeypatch.setattr(ArtifactStore, "put", Mock(side_effect=StorageFullError("the disk is full")))
+    assert api.client().delete(f"/v1/videos/{source['id']}").status_code == 200
 
 
 def test_a_file_that_turns_out_unusable_fails_only_its_job(api):
