@@ -68,13 +68,13 @@ test-merge: $(DEVELOPMENT)  ## those two, and the commit's part of test-slow (or
 test-slow: $(DEVELOPMENT)  ## more versions, sizes and failures than those try; PART=NUMBER runs one part
 	$(BIN)/pytest -n 2 -m slow $(if $(PART),--slow-part=$(PART))
 
-# No extra has torchvision, so it lies where only these tests find it. Its version belongs to that of torch in constraints.txt.
+# Most users lack torchvision, so it lies where only these tests find it. Its version belongs to that of torch in constraints.txt.
 $(TORCHVISION): $(DEVELOPMENT)
 	@rm -rf $@
-	@$(BIN)/pip install --disable-pip-version-check -qq --no-deps --target $@ torchvision==0.29.2 "timm>=1,<2"
+	@$(BIN)/pip install --disable-pip-version-check -qq --no-deps --target $@ torchvision==0.29.2 "timm>=1,<2" "spandrel>=0.4.2,<0.5"
 
-test-torchvision: $(TORCHVISION)  ## comparisons with what needs torchvision: Qwen's processor, and timm
-	PYTHONPATH=$(TORCHVISION) $(BIN)/pytest -m torchvision tests/ci/components/architectures/modular/test_qwen_vision.py tests/quick/deployments/moderation/test_moderator.py
+test-torchvision: $(TORCHVISION)  ## comparisons with what needs torchvision: Qwen's processor, timm and spandrel
+	PYTHONPATH=$(TORCHVISION) $(BIN)/pytest -m torchvision tests/ci/components/architectures/modular/test_qwen_vision.py tests/quick/deployments/moderation/test_moderator.py tests/quick/plugins/test_upscaling.py
 
 test-install:  ## the wheel with the newest libraries, outside the checkout: generate, split a film, train, serve, upload
 	tests/install/run $(PYTHON)

@@ -11,6 +11,8 @@ EXTRAS = {
     "kubernetes": "k8s",
     "psycopg": "postgresql",
     "c2pa": "c2pa",
+    "cv2": "interpolation",
+    "spandrel": "upscaling",
 }
 
 

@@ -40,6 +40,14 @@ def save_model(model: nn.Module, path: Path, *, dtype: torch.dtype = torch.float
 
 def read_state_dict(source: Path) -> dict[str, Tensor]:
     """Read the tensors that `torch.save` wrote, without running any code from the file. Raises CheckpointError."""
+    weights = read_weights_only(source)
+    if weights is None or not all(isinstance(value, Tensor) for value in weights.values()):
+        raise CheckpointError(f"{source} holds something other than weights by their names; save the network's state_dict() alone")
+    return weights
+
+
+def read_weights_only(source: Path) -> dict[str, Any] | None:
+    """Read a dict of tensors and plain values that `torch.save` wrote. None: the file holds something else. Raises CheckpointError."""
     try:
         weights: Any = read_torch_file(source)
     except (RuntimeError, EOFError, OSError, struct.error) as error:
@@ -47,10 +55,8 @@ def read_state_dict(source: Path) -> dict[str, Tensor]:
         raise CheckpointError(f"{source} is not a whole file of weights ({reason})", hint=repair_hint(source)) from error
     except pickle.UnpicklingError, LookupError, ValueError, TypeError:
         # Do not show torch's message: it advises `weights_only=False`, which would run the file's code.
-        weights = None
-    if not isinstance(weights, dict) or not all(isinstance(value, Tensor) for value in weights.values()):
-        raise CheckpointError(f"{source} holds something other than weights by their names; save the network's state_dict() alone")
-    return weights
+        return None
+    return weights if isinstance(weights, dict) else None
 
 
 class _SkipRandomInit(TorchFunctionMode):

@@ -10,6 +10,7 @@ from functools import cache
 from importlib.metadata import EntryPoint, PackageNotFoundError, entry_points, version
 from importlib.util import find_spec
 from pathlib import Path
+from pkgutil import resolve_name
 from typing import cast
 
 from pydantic import BaseModel, ValidationError
@@ -24,6 +25,21 @@ GROUP = "aiprod.plugins"
 VALID_NAME = re.compile(r"[a-z][a-z0-9_]{0,39}")  # the name of a plugin's stage or pipeline
 CLASS_PATH = re.compile(r"[\w.]+:\w+")
 RESERVED_DEPLOYMENT_NAMES = ("family", "ingress", "dispatcher", "moderator", "stages")  # no stage may have these names
+
+
+@dataclass(frozen=True)
+class Bundled:
+    """A plugin that comes with AIPROD: its record, its request fields, and the libraries whose versions can change its results."""
+
+    path: str
+    fields: tuple[str, ...]
+    libraries: tuple[str, ...]
+
+
+BUNDLED = {
+    "interpolation": Bundled("aiprod_components.finishing:INTERPOLATION", ("output_fps", "frame_multiplier"), ("opencv-python-headless",)),
+    "upscaling": Bundled("aiprod_components.finishing:UPSCALING", ("upscale_by",), ("spandrel",)),
+}
 
 
 @dataclass(frozen=True)
@@ -53,6 +69,8 @@ def find_sampler(qualified: str) -> Sampler | None:
 
 @cache
 def _load(name: str) -> _Loaded:
+    if (bundled := BUNDLED.get(name)) is not None:  # every fingerprint covers its code already
+        return _Loaded(resolve_name(bundled.path), json.dumps(list(map(_version_of, bundled.libraries))))
     entry = _find_entry(name)
     try:
         plugin = entry.load()
@@ -74,6 +92,7 @@ def _find_entry(name: str) -> EntryPoint:
     if not found:
         others = f"; installed are {', '.join(sorted(installed.names))}" if installed.names else ""
         way_out = f"install its package on every node, which declares it in the entry point group {GROUP}{others}"
+        way_out += f"; AIPROD itself has {' and '.join(BUNDLED)}"
         raise ConfigError(f"plugin {name!r} is not installed in {sys.prefix}", hint=way_out)
     return next(iter(found.values()))
 

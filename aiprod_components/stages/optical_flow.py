@@ -118,7 +118,7 @@ class FlowEstimator:
             for done, (pairs, tile) in enumerate(product(moments, tiles), start=1):
                 pixels = clip.frames[:, pairs.start : pairs.stop + 1, tile.rows, tile.columns]
                 frames = rearrange(to_unit(pixels.to(self._device)), "1 c t h w -> t c h w")
-                flow = self._flow_of_tile(frames, both_ways=clip.both_ways).cpu()
+                flow = self.flow_of_tile(frames, both_ways=clip.both_ways).cpu()
                 progress.advance(done, len(moments) * len(tiles))
                 yield flow
 
@@ -127,7 +127,7 @@ class FlowEstimator:
         return UnfinishedResult(estimate_tiles(), blend, FLOAT32_BYTES * math.prod(shape))
 
     @torch.inference_mode()
-    def _flow_of_tile(self, frames: Float[Tensor, "T 3 H W"], *, both_ways: bool) -> Float[Tensor, "D T-1 2 H W"]:
+    def flow_of_tile(self, frames: Float[Tensor, "T 3 H W"], *, both_ways: bool) -> Float[Tensor, "D T-1 2 H W"]:
         """Return the flow from each frame to the next; `both_ways`: then that from the next one back."""
         ways = FRAME_PAIR_SLICES[: 2 if both_ways else 1]
         if self._is_published:

@@ -18,7 +18,8 @@ from torch import Tensor
 from aiprod_components.calls.plugin_stages import RunPluginStage
 from aiprod_components.declarations import FILE, FRAMES, LATENTS, load_code
 from aiprod_components.devices.detection import CPU
-from aiprod_components.errors import ConfigError, PluginError
+from aiprod_components.errors import AiprodError, ConfigError, PluginError
+from aiprod_components.extras import explain_import
 from aiprod_components.families.base import Family
 from aiprod_components.media.output.encoders import Encoder
 from aiprod_components.media.readers.colours import as_rgb
@@ -67,6 +68,10 @@ class PluginStage:
         options = use.options
         try:
             self._instance = load_code(declared.code)(options, device)
+        except ModuleNotFoundError as error:
+            raise ConfigError(f"{self._title} cannot start: {explain_import(error)}") from error
+        except AiprodError as error:
+            raise ConfigError(f"{self._title} cannot start: {error.problem}", hint=error.hint) from error
         except (Exception, SystemExit) as error:
             problem = f"{self._title} cannot start ({type(error).__name__}: {error})"
             raise ConfigError(problem, hint="correct the plugin or its options; its class is built with (options, device)") from error

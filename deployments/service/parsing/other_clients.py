@@ -43,6 +43,8 @@ TASKS: Mapping[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
 REFERENCE_TYPES = {"video_url": "reference_video", "audio_url": "sound"}
 # Our fields that take one video or audio file, each with the field that takes a list of them.
 PLURAL_FIELDS = {"reference_video": "reference_videos", "sound": "reference_sounds"}
+MAX_DOUBLINGS = 4  # of the frame rate
+DEFAULT_UPSCALING_SCALE = 4  # SGLang's
 
 Quality = Literal[
     "auto",
@@ -247,6 +249,31 @@ def _read_quality(name: str, value: Any, rest: Body) -> Body:
     return _rename(rest, "acceleration", QUALITIES[value], source=name) if value in QUALITIES else rest
 
 
+def _read_interpolation(name: str, value: Any, rest: Body) -> Body:
+    """Read SGLang's frame interpolation, which doubles the frame rate `frame_interpolation_exp` times."""
+    if not _is_enabled(name, value, rest, path_field="frame_interpolation_model_path"):
+        return rest
+    doublings = parse_text(rest.fields.get("frame_interpolation_exp", 1), field="frame_interpolation_exp")
+    if isinstance(doublings, bool) or doublings not in range(1, MAX_DOUBLINGS + 1):
+        raise _unsupported("frame_interpolation_exp", doublings, f"send 1 to {MAX_DOUBLINGS}")
+    return _rename(rest, "frame_multiplier", 2 ** int(doublings), source=name)
+
+
+def _read_upscaling(name: str, value: Any, rest: Body) -> Body:
+    if not _is_enabled(name, value, rest, path_field="upscaling_model_path"):
+        return rest
+    return _rename(rest, "upscale_by", rest.fields.get("upscaling_scale", DEFAULT_UPSCALING_SCALE), source=name)
+
+
+def _is_enabled(name: str, value: Any, rest: Body, *, path_field: str) -> bool:
+    """Return whether a field turns a stage on. Raises InvalidRequestError if the request also names that stage's weights."""
+    if (is_enabled := parse_text(value, field=name)) not in (True, False):
+        raise _unsupported(name, value, "send true or false")
+    if is_enabled and path_field in rest.fields:
+        raise _unsupported(path_field, rest.fields[path_field], "only the operator names model files; leave it out")
+    return bool(is_enabled)
+
+
 def _read_provider(name: str, value: Any, rest: Body) -> Body:
     """Accept OpenRouter's choice among providers, but not the settings that it passes on to them."""
     if options := _read_object(value, field=name).get("options"):
@@ -307,11 +334,11 @@ FIELDS: Mapping[str, Wrapper | Synonym | Neutral | Ignored | ByValue | ByModel] 
     "progressive_mode": Neutral(("fullres",), "leave it out"),
     "progressive_levels": Ignored(),
     "progressive_delta": Ignored(),
-    "enable_frame_interpolation": Neutral((False,), "some models have double_frame_rate instead"),
+    "enable_frame_interpolation": ByValue(_read_interpolation),
     "frame_interpolation_exp": Ignored(),
     "frame_interpolation_scale": Ignored(),
     "frame_interpolation_model_path": Ignored(),
-    "enable_upscaling": Neutral((False,), "ask for a larger size instead"),
+    "enable_upscaling": ByValue(_read_upscaling),
     "upscaling_scale": Ignored(),
     "upscaling_model_path": Ignored(),
     "output_quality": Neutral(("default",), ENCODING),
@@ -333,7 +360,7 @@ FIELDS: Mapping[str, Wrapper | Synonym | Neutral | Ignored | ByValue | ByModel] 
     "session_id": Ignored(),
     "trace": Ignored(),
     "previous_job_id": Neutral((), "ask POST /v1/videos/edits or POST /v1/videos/extensions"),
-    "upscale_factor": Neutral((1,), "ask for a larger size instead"),
+    "upscale_factor": Neutral((1,), "send upscale_by, or ask for a larger size"),
     "creativity": Neutral((), "it is for models that upscale a video; leave it out"),
     "frame_images": ByModel(_read_frames),
     "lora": ByModel(_read_loras),

@@ -54,6 +54,7 @@ from aiprod_components.pipelines.request.prompt_warnings import warn_of_truncati
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.plan import Plan
 from aiprod_components.plugins import Plugins
+from aiprod_components.plugins.entry_points import BUNDLED
 from aiprod_components.values import Loss
 from deployments.service.parsing.body import (
     JSON_BEGINS,
@@ -449,7 +450,12 @@ class RequestReader:
 def _absent_fields(family: Family, pipeline: str) -> dict[str, str]:
     """Return the fields that a model has no use for, by the client's names, with the way out."""
     absent = request_classes(family)[pipeline].unsupported_fields(family)
-    return {name: way_out for own, way_out in absent.items() for name in MEDIA.get(own, [RENAMED.get(own, own)])}
+    of_plugins = {
+        field: f"{family.name} is served without the plugin {name}; have the operator add --plugin {name} (docs/videos/finishing.md)"
+        for name, plugin in BUNDLED.items()
+        for field in plugin.fields
+    }
+    return of_plugins | {name: way_out for own, way_out in absent.items() for name in MEDIA.get(own, [RENAMED.get(own, own)])}
 
 
 def _parse_with_shape(given: dict[str, Any], shape: Shape | None, *, family: Family) -> tuple[VideoRequest, list[FieldChange]]:
