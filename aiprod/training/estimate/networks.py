@@ -149,11 +149,9 @@ def tiny_decoder_layers(config: TinyDecoderConfig, latents: Grid, *, number: int
         positions *= 4 * factor
     numbers = 3 * config.patch**2
     size = number * positions * widths[-1]
-    return (
-        layers
-        + _matmul_cost(9 * widths[-1] * numbers, positions=positions, activations=size + 3 * FLOAT32_BYTES * positions * numbers)
-        + LayerCost(largest_activation=size)
-    )
+    compared = 2 * FLOAT32_BYTES * positions * numbers  # the loss keeps these frames and the VAE's
+    output = _matmul_cost(9 * widths[-1] * numbers, positions=positions, activations=size + compared)
+    return layers + output + LayerCost(largest_activation=size)
 
 
 def upsampler_layers(config: UpsamplerConfig, low: Grid, *, number: int) -> LayerCost:
