@@ -42,6 +42,7 @@ nav:
           - videos/uploads.md
           - videos/edits.md
           - Controls: videos/controls.md
+          - videos/films.md
           - videos/finishing.md
           - Streams: videos/streams.md
           - videos/links.md

@@ -17,7 +17,7 @@ from aiprod_components.devices.cores import limit_default_threads
 
 if TYPE_CHECKING:
     from aiprod.local.generator import VideoGenerator
-    from aiprod_client.settings import Keyframe, VideoSettings
+    from aiprod_client.settings import Keyframe, Shot, VideoSettings
     from aiprod_client.video import GeneratedFrames, GeneratedVideo, JobProgress, StageTime
     from aiprod_components.errors import (
         AiprodError,
@@ -40,6 +40,7 @@ __all__ = [
     "InvalidRequestError",
     "JobProgress",
     "Keyframe",
+    "Shot",
     "StageTime",
     "UnknownModelError",
     "VideoGenerator",

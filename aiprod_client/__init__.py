@@ -25,7 +25,7 @@ from aiprod_client.errors import (
 from aiprod_client.many import Result
 from aiprod_client.operator_api import JobFilter
 from aiprod_client.retries import Retries
-from aiprod_client.settings import Keyframe, VideoSettings
+from aiprod_client.settings import Keyframe, Shot, VideoSettings
 from aiprod_client.video import (
     AppliedLora,
     Content,
@@ -64,6 +64,7 @@ __all__ = [
     "PreviewEvent",
     "Result",
     "Retries",
+    "Shot",
     "StageReceipt",
     "StageTime",
     "Verdict",

@@ -62,7 +62,12 @@ def ask_for(prompt: str, settings: VideoSettings = VideoSettings()) -> pb.Create
     # Lists of videos and of audio files are attached too. Only lists of images stay in the body.
     attached_lists = [name for name, url_key in FILE_LISTS.items() if url_key != "image_url" and getattr(settings, name)]
     cleared_settings = dict.fromkeys([*FILES, *attached_lists])
-    body = replace(settings, **cleared_settings).body(prompt)
+    shots = list(settings.shots)
+    for index, shot in enumerate(shots):
+        if shot.video is not None and not is_video_id(shot.video):
+            attachments[f"shots.{index}.video"] = shot.video
+            shots[index] = replace(shot, video=None)
+    body = replace(settings, **cleared_settings, shots=shots).body(prompt)
     for name in attached_lists:
         # The body refers to each file of the list by its attachment's name, such as `reference_videos.0`.
         files = {f"{name}.{index}": media for index, media in enumerate(as_list(getattr(settings, name)))}

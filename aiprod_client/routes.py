@@ -63,7 +63,15 @@ def _encode(body: Mapping[str, Any]) -> tuple[bytes, str]:
         if isinstance(listed := body.get(name), list):
             entries = {f"{name}.{index}": entry for index, entry in enumerate(listed)}
             fields[name] = [{"file": part} if part in files else entry for part, entry in entries.items()]
+    if shots := _shots_of(body):
+        fields["shots"] = [{name: value for name, value in shot.items() if f"shots.{index}.{name}" not in files} for index, shot in shots]
     return _encode_form(fields, files)
+
+
+def _shots_of(body: Mapping[str, Any]) -> list[tuple[int, Mapping[str, Any]]]:
+    """Return a film's shots with their numbers; none if they are malformed, which the server explains."""
+    shots = body.get("shots")
+    return list(enumerate(shots)) if isinstance(shots, list) and all(isinstance(shot, Mapping) for shot in shots) else []
 
 
 def _large_files(body: Mapping[str, Any]) -> Iterator[tuple[str, bytes]]:
@@ -72,6 +80,8 @@ def _large_files(body: Mapping[str, Any]) -> Iterator[tuple[str, bytes]]:
     for name, key in FILE_LISTS.items():
         if isinstance(listed := body.get(name), list):
             media += [(f"{name}.{index}", key, each) for index, each in enumerate(listed)]
+    for index, shot in _shots_of(body):
+        media += [(f"shots.{index}.{name}", key, shot.get(name)) for name, key in (*FILES.values(), ("video", "video_url"))]
     for name, key, medium in media:
         if key != "image_url" and isinstance(medium, Mapping) and (start := DATA_URL.match(str(medium.get(key)))):
             yield name, base64.b64decode(medium[key][start.end() :])

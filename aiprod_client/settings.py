@@ -10,7 +10,7 @@ import base64
 import os
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field, fields
+from dataclasses import KW_ONLY, dataclass, field, fields
 from pathlib import Path
 from typing import Any
 
@@ -96,6 +96,7 @@ class VideoSettings:
       loras: The scale of each LoRA, by its name.
       output_format: `mp4`; `png`, `webp` or `jpeg` for a single frame; `m4a` or `wav` for audio alone; `npy` for the exact frames.
       stream: Let a long video be played while it is made.
+      shots: The shots of a film. The prompt and the other settings are then their defaults, and `sound` is the music.
       more: Any other field of the API, by its name, such as `{"sampler": "heun"}`.
     """
 
@@ -138,6 +139,7 @@ class VideoSettings:
     loras: Mapping[str, float] = field(default_factory=dict[str, float])
     output_format: str | None = None
     stream: bool | None = None
+    shots: "Sequence[Shot]" = ()
     more: Mapping[str, Any] = field(default_factory=dict[str, Any])
 
     def body(self, prompt: str) -> dict[str, Any]:
@@ -147,22 +149,52 @@ class VideoSettings:
         body: dict[str, Any] = {"prompt": prompt, **{name: value for name, value in values.items() if value is not None}}
         for setting, (name, key) in FILES.items():
             if (media := getattr(self, setting)) is not None:
-                body[name] = _medium(media, key)
+                body[name] = as_medium(media, key)
         for name, key in FILE_LISTS.items():
             if listed := getattr(self, name):
-                body[name] = [_medium(media, key) for media in as_list(listed)]
+                body[name] = [as_medium(media, key) for media in as_list(listed)]
         if self.keyframes:
             body["keyframes"] = [_keyframe(keyframe) for keyframe in self.keyframes]
         if tracks := _without_arrays(self.tracks):
             body["tracks"] = [[list(point) for point in track] for track in tracks]
         if self.loras:
             body["loras"] = [{"name": name, "scale": scale} for name, scale in self.loras.items()]
+        if self.shots:
+            body["shots"] = [shot.body() for shot in self.shots]
         if twice := sorted(body.keys() & self.more.keys()):
             raise ValueError(f"more gives {twice[0]}, which is given already; leave one out")
         return _without_arrays(body | dict(self.more))
 
 
-_CONVERTED = (*FILES, *FILE_LISTS, "keyframes", "tracks", "loras", "more")  # settings that a body has in another form
+@dataclass(frozen=True)
+class Shot:
+    """One shot of a film: a video that a model makes, or a given one.
+
+    Args:
+      prompt: What the shot shows.
+      settings: Its model, length, inputs and so on, where they differ from the film's.
+      video: Instead of a prompt: a video's bytes or path, or the id of one of your videos.
+      continues: Begin with the last frame of the shot before.
+      fade_seconds: Cross-fade from the shot before for so long. By default there is a cut.
+      mute: Leave out the shot's own audio.
+    """
+
+    prompt: str = ""
+    settings: VideoSettings = VideoSettings()
+    _: KW_ONLY
+    video: Media | None = None
+    continues: bool | None = None
+    fade_seconds: float | None = None
+    mute: bool | None = None
+
+    def body(self) -> dict[str, Any]:
+        """Return the shot as the body of its film has it."""
+        video = None if self.video is None else as_medium(self.video, "video_url")
+        own = {"video": video, "continues": self.continues, "fade_seconds": self.fade_seconds, "mute": self.mute}
+        return self.settings.body(self.prompt) | {name: value for name, value in own.items() if value is not None}
+
+
+_CONVERTED = (*FILES, *FILE_LISTS, "keyframes", "tracks", "loras", "shots", "more")  # settings that a body has in another form
 
 
 def _without_arrays(value: Any) -> Any:
@@ -180,7 +212,7 @@ def _without_arrays(value: Any) -> Any:
 
 def _keyframe(keyframe: Keyframe) -> dict[str, Any]:
     strength = {} if keyframe.strength is None else {"strength": keyframe.strength}
-    return {"frame": keyframe.frame, **_medium(keyframe.picture, "image_url"), **strength}
+    return {"frame": keyframe.frame, **as_medium(keyframe.picture, "image_url"), **strength}
 
 
 def as_list(media: Media | Sequence[Media]) -> Sequence[Media]:
@@ -192,7 +224,7 @@ def is_video_id(media: object) -> bool:
     return isinstance(media, str) and VIDEO_ID.fullmatch(media) is not None
 
 
-def _medium(media: Media, key: str) -> dict[str, Any]:
+def as_medium(media: Media, key: str) -> dict[str, Any]:
     """Return a file as a body has it: by its id, or as a URL under `key`."""
     return {"file_id": media} if is_video_id(media) else {key: data_url(media, key)}
 

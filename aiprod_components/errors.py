@@ -74,6 +74,13 @@ class AiprodError(Exception):
         error.predicate = predicate
         return error
 
+    def move_into(self, place: str) -> None:
+        """Make this the error of a larger request, whose part at `place` it is about."""
+        self.field = f"{place}.{self.field}" if self.field else place
+        self.problem = self.predicate = f"{place}: {self.problem}"
+        self.message = with_hint(self.problem, self.hint)
+        self.args = (self.message,)
+
 
 class InvalidRequestError(AiprodError):
     """The request is invalid; the message says what would be valid."""

@@ -53,12 +53,16 @@ def run_plan(
     `watch` is called for each step that runs, and returns the `Progress` object for that step.
     """
     results: dict[str, Any] = {}
+    last_readers = {name: step.name for step in plan.steps for name in step.inputs}
     for step in plan.steps:
         call = fill(step.call, results)  # replaces references to earlier steps with their results
         # A `DenoiseAgain` call tries for a better draft. If the best draft so far is good enough, `answer` returns
         # that draft, and the stage is not called.
         known = call.answer() if isinstance(call, DenoiseAgain) else None
         results[step.name] = stages[step.stage_id].run(call, watch(step)) if known is None else known
+        for name in step.inputs:
+            if last_readers[name] == step.name and name != plan.output:
+                del results[name]  # such as the raw frames of a film's shot
         if isinstance(result := results[step.name], UnenhancedPrompt):
             warn(result.warning)
         if isinstance(call, DecodeVideo) and isinstance(result, Video) and result.shape != call.video:  # only on the generic path

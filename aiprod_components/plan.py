@@ -100,8 +100,8 @@ class Step:
 class Plan:
     """A list of steps in dependency order. The last one without `is_side_effect` produces the video.
 
-    `shape` is that video's shape, if a plugin decides it. Otherwise the request knows it.
-    A plugin's pipeline also fills `prompts` with the texts that it gives to models, and `losses` with what these leave unused.
+    `shape` is that video's shape, if a plugin or a film's shots decide it. Otherwise the request knows it.
+    Such plans also have `prompts`, the texts that they give to models, `losses`, what they leave unused, and other `warnings`.
     """
 
     family: str
@@ -111,6 +111,7 @@ class Plan:
     shape: VideoShape | None = None
     prompts: tuple[str, ...] = ()
     losses: tuple[Loss, ...] = ()
+    warnings: tuple[str, ...] = ()
 
     @property
     def output(self) -> str:
@@ -161,23 +162,40 @@ def begin_with(plan: Plan, first: Plan, *, name: str, instead_of: Upload) -> Pla
 
     `first` may be another family's plan. The names of its other steps begin with `name` too.
     """
+    begun = steps_within(first, name=name, family=plan.family)
+    return replace(plan, steps=(*begun, *with_result_for(plan.steps, instead_of, name=name)))
+
+
+def steps_within(part: Plan, *, name: str, family: str) -> tuple[Step, ...]:
+    """Return a plan's steps as they stand in a larger plan of `family`. Its result is called `name`, and the other names begin so."""
 
     def family_of(step: Step) -> OtherFamily | None:
-        family = step.other_family or OtherFamily(first.family, first.grid)
-        return None if family.name == plan.family else family
+        own = step.other_family or OtherFamily(part.family, part.grid)
+        return None if own.name == family else own
 
-    def renamed(ref: Ref[Any]) -> Ref[Any]:
-        return replace(ref, step=names[ref.step])
+    return tuple(
+        Step(_name_within(step.name, part, name), with_refs_within(step.call, part, name=name), family_of(step)) for step in part.steps
+    )
 
-    names = {step.name: name if step.name == first.output else f"{name}_{step.name}" for step in first.steps}
-    begun = [Step(names[step.name], _map_parts(step.call, Ref, renamed), family_of(step)) for step in first.steps]
 
-    def resolve(upload: Upload) -> object:
-        if upload != instead_of:
-            return upload
-        return AsFootage(name, bool(upload.shape and upload.shape.sound_tracks)) if isinstance(upload, Footage) else Ref[Any](name)
+def with_refs_within[T](value: T, part: Plan, *, name: str) -> T:
+    """Return a value whose references have the names that `steps_within` gives."""
+    return _map_parts(value, Ref, lambda ref: replace(ref, step=_name_within(ref.step, part, name)))
 
-    return replace(plan, steps=(*begun, *(replace(step, call=_map_parts(step.call, Upload, resolve)) for step in plan.steps)))
+
+def _name_within(step: str, part: Plan, name: str) -> str:
+    return name if step == part.output else f"{name}_{step}"
+
+
+def with_result_for(steps: tuple[Step, ...], upload: Upload, *, name: str) -> tuple[Step, ...]:
+    """Return steps that read the result of the step `name` instead of an upload."""
+
+    def resolve(found: Upload) -> object:
+        if found != upload:
+            return found
+        return AsFootage(name, bool(found.shape and found.shape.sound_tracks)) if isinstance(found, Footage) else Ref[Any](name)
+
+    return tuple(replace(step, call=_map_parts(step.call, Upload, resolve)) for step in steps)
 
 
 def steps_needed(plan: Plan) -> Plan:

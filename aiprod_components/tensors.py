@@ -158,8 +158,28 @@ class Tail:
 
 
 @dataclass(frozen=True)
+class EncodedFile:
+    """A file on its way to a later step: a film's segment, or a shot's last frame. As a tensor it fits into the result cache.
+
+    A segment also has the `frames_digest` and, as JSON, the `findings` of a `Video`.
+    """
+
+    content: UInt8[Tensor, "N"]
+    frames_digest: str = ""
+    findings: str = "[]"
+
+    @classmethod
+    def of(cls, data: bytes, **facts: str) -> "EncodedFile":
+        return cls(torch.frombuffer(bytearray(data), dtype=torch.uint8), **facts)
+
+    @property
+    def data(self) -> bytes:
+        return self.content.numpy().tobytes()
+
+
+@dataclass(frozen=True)
 class Frames:
-    """Raw frames. They leave the stage that made them only for a plugin's stage."""
+    """Raw frames. They leave the stage that made them only for a plugin's stage or a film."""
 
     pixels: UInt8[Tensor, "B T H W 3"]
     frame_rate: float

@@ -1,7 +1,8 @@
-"""The nodes `AIPROD Video` and `AIPROD LoRA`."""
+"""The nodes `AIPROD Video`, `AIPROD LoRA` and `AIPROD Shot`."""
 
 import base64
 import io as files
+import wave
 from typing import Any
 
 from comfy.model_management import InterruptProcessingException, processing_interrupted
@@ -14,6 +15,7 @@ from .server import InterruptedByUser, Models, make_video
 MODELS = Models()
 ANY = "default"  # of a list that may be empty, since a menu without an entry cannot be saved
 Loras = io.Custom("AIPROD_LORAS")
+Shots = io.Custom("AIPROD_SHOTS")
 
 
 class AiprodVideo(io.ComfyNode):
@@ -39,6 +41,8 @@ class AiprodVideo(io.ComfyNode):
                 Loras.Input("loras", optional=True),
                 # A socket, since a text box cannot tell an empty text from none.
                 io.String.Input("negative_prompt", optional=True, force_input=True, tooltip="Not connected: the model's own. Empty: none."),
+                Shots.Input("shots", optional=True, tooltip="Make a film of these shots. The other inputs are their defaults."),
+                io.Audio.Input("sound", optional=True, tooltip="A film's music, or the audio that a single video goes with."),
                 io.Boolean.Input("allow_partial", default=False, optional=True, tooltip="Go on if part of the input cannot be used."),
             ],
             outputs=[io.Video.Output()],
@@ -74,6 +78,10 @@ class AiprodVideo(io.ComfyNode):
             body["control"] = given["control"]
         if loras := given.get("loras"):
             body["loras"] = [{"name": name, "scale": scale} for name, scale in loras]
+        if shots := given.get("shots"):
+            body["shots"] = list(shots)
+        if (sound := given.get("sound")) is not None:
+            body["sound"] = {"audio_url": _data_url("audio/wav", _wav(sound))}
 
         async def show(percent: int, preview: bytes | None) -> None:
             image = None if preview is None else Image.open(files.BytesIO(preview)).convert("RGB")
@@ -114,9 +122,55 @@ class AiprodLora(io.ComfyNode):
         return io.NodeOutput(before if is_none else (*before, (name, scale)))
 
 
+class AiprodShot(io.ComfyNode):
+    """Adds a shot to a film."""
+
+    @classmethod
+    def define_schema(cls) -> io.Schema:
+        return io.Schema(
+            node_id="AiprodShot",
+            display_name="AIPROD Shot",
+            category="video/AIPROD",
+            description="A shot of a film; chain several, and connect the last to AIPROD Video.",
+            inputs=[
+                io.String.Input("prompt", multiline=True),
+                io.Combo.Input("model", options=[ANY, *MODELS.names], tooltip="A model, or MODEL/PIPELINE; by default the film's."),
+                io.Int.Input("frames", default=0, min=0, max=100_000, tooltip="0: the film's default."),
+                io.Boolean.Input("continues", default=False, tooltip="Begin with the last frame of the shot before."),
+                io.Float.Input("fade_seconds", default=0.0, min=0.0, max=10.0, step=0.1, tooltip="Cross-fade from the shot before."),
+                io.Image.Input("picture", optional=True, tooltip="The first frame."),
+                io.Video.Input("video", optional=True, tooltip="The shot itself, instead of a prompt."),
+                Shots.Input("before", optional=True),
+            ],
+            outputs=[Shots.Output()],
+        )
+
+    @classmethod
+    def validate_inputs(cls, model: str) -> bool:
+        return True
+
+    @classmethod
+    def execute(cls, prompt: str, model: str, frames: int, continues: bool, fade_seconds: float, **given: Any) -> io.NodeOutput:
+        named = {
+            "prompt": prompt,
+            "model": model != ANY and model,
+            "num_frames": frames,
+            "continues": continues,
+            "fade_seconds": fade_seconds,
+        }
+        shot: dict[str, Any] = {name: value for name, value in named.items() if value}
+        if (picture := given.get("picture")) is not None:
+            if len(picture) > 1:
+                raise ValueError(f"AIPROD: picture is a batch of {len(picture)} images; choose one with the node ImageFromBatch")
+            shot["input_reference"] = {"image_url": _data_url("image/png", _png(picture))}
+        if (video := given.get("video")) is not None:
+            shot["video"] = {"video_url": _data_url(*as_upload(video))}
+        return io.NodeOutput((*(given.get("before") or ()), shot))
+
+
 class Nodes(ComfyExtension):
     async def get_node_list(self) -> list[type[io.ComfyNode]]:
-        return [AiprodVideo, AiprodLora]
+        return [AiprodVideo, AiprodLora, AiprodShot]
 
 
 async def comfy_entrypoint() -> Nodes:
@@ -128,6 +182,18 @@ def _png(images: Any) -> bytes:
     """Return the first picture of a batch."""
     file = files.BytesIO()
     as_image(images[0]).save(file, "PNG")
+    return file.getvalue()
+
+
+def _wav(audio: Any) -> bytes:
+    """Return the first waveform of a batch."""
+    samples = audio["waveform"][0].float().cpu().clamp(-1, 1).T.numpy()
+    file = files.BytesIO()
+    with wave.open(file, "wb") as written:
+        written.setnchannels(samples.shape[1])
+        written.setsampwidth(2)
+        written.setframerate(audio["sample_rate"])
+        written.writeframes((samples * (2**15 - 1)).round().astype("<i2").tobytes())
     return file.getvalue()
 
 

@@ -13,7 +13,8 @@ from aiprod_client.video import GeneratedVideo, StageTime
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.plan import Plan, Step
-from deployments.service.parsing.request_reader import PlannedRequest, RequestReader
+from deployments.service.parsing.planned_request import PlannedRequest
+from deployments.service.parsing.request_reader import RequestReader
 from deployments.service.parsing.settings_body import body_of
 
 if TYPE_CHECKING:

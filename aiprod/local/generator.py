@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     import torch
 
     from aiprod_components.plan import Step
-    from deployments.service.parsing.request_reader import PlannedRequest
+    from deployments.service.parsing.planned_request import PlannedRequest
 
 OnProgress = Callable[[JobProgress], object]
 

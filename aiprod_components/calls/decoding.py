@@ -19,7 +19,8 @@ from aiprod_components.values import NPY, Footage, LatentGrid, Video, VideoShape
 if TYPE_CHECKING:  # so that planning does not load torch
     from aiprod_components.tensors import AudioLatents, DecodedClip, Latents, Tail, Waveform
 
-RAW_FRAMES = "frames"  # as `DecodeVideo.container`: return unencoded frames without a watermark, for a plugin's stage
+RAW_FRAMES = "frames"  # as `DecodeVideo.container`: return unencoded frames without a watermark, for a plugin's stage or a film
+SEGMENT = "segment"  # as `DecodeVideo.container`: an mp4 without audio that can be joined with others
 
 
 @dataclass(frozen=True)

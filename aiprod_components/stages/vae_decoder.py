@@ -15,11 +15,13 @@ from torch import Tensor
 
 from aiprod_components.calls import DecodeTiny, DecodeVideo
 from aiprod_components.calls.decoding import RAW_FRAMES, DecodeTail
+from aiprod_components.calls.films import FilmCall
 from aiprod_components.calls.stream import EncodePart, StreamPart
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.media.output.encoders import Encoder
 from aiprod_components.stages.base import Progress, UnfinishedResult, finish_in_this_thread
+from aiprod_components.stages.films import answer_film_call
 from aiprod_components.stages.preserved_source import with_preserved_frames
 from aiprod_components.stages.splicing import splice_frames, tail_of
 from aiprod_components.stages.tiny_decoder import load_tiny_decoder
@@ -66,8 +68,11 @@ class VideoDecoder:
         """
         return finish_in_this_thread(self.compute(call, progress))
 
-    def compute(self, call: DecodeVideo | EncodePart, progress: Progress) -> UnfinishedResult[Video | StreamPart]:
+    def compute(self, call: DecodeVideo | EncodePart | FilmCall[Any], progress: Progress) -> UnfinishedResult[Any]:
         """Return a lazy iterator of decoded frames, and the function that encodes them as a file."""
+        if isinstance(call, FilmCall):  # nothing to decode
+            answer = partial(answer_film_call, call, progress, watermark=self._watermark, encoder=self._file_encoder)
+            return UnfinishedResult((), lambda no_frames: answer(), 3 * call.video.pixels)
         decode = call.chunk if isinstance(call, EncodePart) else call  # `chunk` is the DecodeVideo call for the part's frames
         rgb_bytes = 3 * sum(chunk.video.pixels for chunk in decode.by_chunk())
         return UnfinishedResult(self.frames(decode, progress), partial(self._encode, call), rgb_bytes)
@@ -82,7 +87,9 @@ class VideoDecoder:
             return collect_frames(with_preserved_frames(frames, call.kept_frames, call.video), video=call.video)
         return make_video(frames, call, watermark=self._watermark, encoder=self._file_encoder)
 
-    def working_bytes(self, call: DecodeVideo | EncodePart) -> float | None:
+    def working_bytes(self, call: DecodeVideo | EncodePart | FilmCall[Any]) -> float | None:
+        if isinstance(call, FilmCall):
+            return 0.0
         chunks = (call.chunk if isinstance(call, EncodePart) else call).by_chunk()
         decode = max(chunks, key=lambda chunk: chunk.video.num_frames)
         if self._tiny is not None and isinstance(decode, DecodeTiny):

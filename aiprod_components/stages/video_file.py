@@ -13,6 +13,7 @@ from jaxtyping import Float, UInt8
 from torch import Tensor
 
 from aiprod_components.calls import DecodeVideo
+from aiprod_components.calls.decoding import SEGMENT
 from aiprod_components.calls.stream import EncodePart, StreamPart
 from aiprod_components.media.audio import OUTPUT_SAMPLE_RATE, read_audio
 from aiprod_components.media.frames import to_bytes
@@ -30,7 +31,7 @@ from aiprod_components.values import NPY, NPY_TYPE, Finding, Footage, Video, Vid
 from aiprod_components.watermarks import Watermark
 
 Pixels = UInt8[Tensor, "1 t H W 3"]
-MEDIA_TYPES = {"mp4": "video/mp4", NPY: NPY_TYPE, **STILL_TYPES}  # by container
+MEDIA_TYPES = {"mp4": "video/mp4", SEGMENT: "video/mp4", NPY: NPY_TYPE, **STILL_TYPES}  # by container
 FRAMES_PER_COPY = 16  # frames copied from the GPU to RAM at a time, unless a decoder chooses its own number
 # A decoder may deliver its frames in chunks of any length. A chunk with more bytes than this is split into pieces.
 PIECE_BYTES = 100_000_000  # about 16 frames of 1080p
@@ -64,7 +65,7 @@ def make_video(chunks: Iterator[Pixels], call: DecodeVideo, *, watermark: Waterm
                 reading.result()
             start += chunk.shape[1]
 
-    audio = _audio_of(call, seconds=call.video.seconds)
+    audio = audio_of(call, seconds=call.video.seconds)
     data = _encode(watermarked_chunks(), call, encoder, sound=audio)
     first_image = cast(Latents | None, call.picture)  # the image that the video should begin with
     findings = check.findings(sound=audio, picture=None if first_image is None else first_image.picture)
@@ -106,7 +107,7 @@ def make_part(chunks: Iterator[Pixels], call: EncodePart, *, watermark: Watermar
         number=call.number,
         start=call.start,
         is_last=call.is_last,
-        audio=_audio_of(call.chunk, seconds=call.start / shape.frame_rate + shape.seconds, start=call.audio_start),
+        audio=audio_of(call.chunk, seconds=call.start / shape.frame_rate + shape.seconds, start=call.audio_start),
         audio_start=call.audio_start,
         encoder=encoder,
     )
@@ -144,7 +145,7 @@ def _with_watermark(frames: Pixels, watermark: Watermark | None, *, start: int) 
     return marked
 
 
-def _audio_of(call: DecodeVideo, *, seconds: float, start: float = 0.0) -> Waveform | None:
+def audio_of(call: DecodeVideo, *, seconds: float, start: float = 0.0) -> Waveform | None:
     """Return the audio that a call brings, which begins at second `start` of the video. Of an upload, read the first `seconds`."""
     if call.kept_audio is not None:
         return with_preserved_audio(cast(Waveform, call.sound), call.kept_audio, start=start, end=seconds)
@@ -157,6 +158,9 @@ def _audio_of(call: DecodeVideo, *, seconds: float, start: float = 0.0) -> Wavef
 def _encode(chunks: Iterator[Pixels], call: DecodeVideo, encoder: Encoder, *, sound: Waveform | None) -> bytes:
     if call.container == "mp4":
         return encode_chunks(chunks, frame_rate=call.video.frame_rate, audio=sound, encoder=encoder)
+    if call.container == SEGMENT:  # fragments have equal headers, whichever replicas encode them
+        rate = call.video.frame_rate
+        return encode_fragment(chunks, frame_rate=rate, number=0, start=0, is_last=True, audio=None, audio_start=0.0, encoder=encoder)
     if call.container == NPY:
         return encode_npy(chunk[0].numpy() for chunk in chunks)
     (still,) = chunks

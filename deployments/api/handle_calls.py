@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 
 from aiprod_client.responses import video_of
-from aiprod_client.settings import FILE_LISTS, FILES, VideoSettings, as_list
+from aiprod_client.settings import FILE_LISTS, FILES, Shot, VideoSettings, as_list
 from aiprod_client.video import GeneratedFrames, GeneratedVideo, time_of
 from aiprod_components import errors
 from aiprod_components.errors import AiprodError, InvalidRequestError, Subcode, shown
@@ -147,6 +147,11 @@ def _media_of(settings: VideoSettings) -> dict[str, Iterable[object]]:
     """Return the files of each setting that has any. Raises InvalidRequestError for a list of a wrong type."""
     single = {name: [getattr(settings, name)] for name in FILES}
     lists = {name: _items_of(settings, name) for name in FILE_LISTS}
+    for index, shot in enumerate(_items_of(settings, "shots")):
+        if not isinstance(shot, Shot) or not isinstance(shot.settings, VideoSettings):
+            raise InvalidRequestError.about(f"shots.{index}", f"must be a Shot with VideoSettings, got {shown(shot)}")
+        own = {"video": [shot.video], **_media_of(shot.settings)}
+        single |= {f"shots.{index}.{name}": list(media) for name, media in own.items()}
     return {**single, **lists, "keyframes": [getattr(keyframe, "picture", keyframe) for keyframe in _items_of(settings, "keyframes")]}
 
 

@@ -40,7 +40,8 @@ from deployments.service.intake import Intake, Origin, PreparedJob
 from deployments.service.parsing.body import Body
 from deployments.service.parsing.image_requests import image_errors
 from deployments.service.parsing.media_downloads import web_urls
-from deployments.service.parsing.request_reader import PlannedRequest, RequestReader
+from deployments.service.parsing.planned_request import PlannedRequest
+from deployments.service.parsing.request_reader import RequestReader
 from deployments.service.problems import is_unexpected, problem_of
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
@@ -171,8 +172,8 @@ class LineSubmitter:
 
     def _failing_hosts(self, batch: Batch, body: Body) -> list[str]:
         """Return those hosts of a body's media whose last response to this batch was a failure."""
-        urls = web_urls(self._reader.as_json(body).fields)
-        hosts = {host_of(url, field=field) for field, url in urls}
+        body = self._reader.as_json(body)
+        hosts = {host_of(url, field=field) for each in (body, *body.shots) for field, url in web_urls(each.fields)}
         return sorted(hosts & batch.failing_hosts.keys())
 
     async def _find_pause(self, batch: Batch, line: Line, hosts: list[str]) -> Deferral | None:

@@ -4,6 +4,7 @@ Intermediate results, such as latents, pass from replica to replica through Ray'
 """
 
 import asyncio
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
@@ -13,6 +14,7 @@ from ray.exceptions import NodeDiedError, ObjectLostError, RayActorError, RayTas
 from ray.serve.exceptions import BackPressureError, RayServeException, ReplicaUnavailableError
 from ray.serve.handle import DeploymentHandle
 
+from aiprod_components.calls.decoding import RAW_FRAMES, DecodeVideo
 from aiprod_components.errors import CancelledError, NotReadyError, ReplicaLostError
 from aiprod_components.plan import Plan, Step, call_cost, parts_of, split_stage_id
 from aiprod_components.values import Upload
@@ -27,6 +29,9 @@ NODE_ENDED = "node was terminated expectedly"  # text in Ray's error for a node 
 # A call contains a copy of each uploaded file that it uses, so many calls at once can take much memory. A step with uploads
 # waits if sending it would put more than this many bytes of uploads into the plan's running calls. One such call may always run.
 MAX_UPLOAD_BYTES_IN_FLIGHT = 1_000_000_000
+# The decoder may make raw frames faster than later stages take them. So it waits while the plan has this many bytes of them in the
+# object store, unless no call runs.
+MAX_RAW_BYTES_IN_FLIGHT = 3_000_000_000
 STOP_SECONDS = 30.0  # how long to wait for the stages to stop after their calls were cancelled
 
 
@@ -73,6 +78,8 @@ async def run_plan(
     # By step name. Most values are Serve responses: references into the object store, which are passed on without being fetched.
     results: dict[str, Any] = dict(cached or {})
     unsent = steps_to_run(plan, cached=results.keys())
+    readers = Counter(name for step in unsent for name in step.inputs)  # how many steps have yet to read each result
+    raw_bytes: dict[str, int] = {}  # of each sent step that decodes to raw frames
     refused = list[Step]()  # steps that a full stage has rejected
     # The running calls: for each task that waits for a call's end, the step and its Serve response.
     calls: dict[asyncio.Task[BaseException | None], tuple[Step, Any]] = {}
@@ -84,6 +91,10 @@ async def run_plan(
             for step in [step for step in unsent if results.keys() >= {*step.inputs, *step.after}]:
                 if not _can_send(step, beside=(sent for sent, _ in calls.values())):
                     continue
+                if isinstance(step.call, DecodeVideo) and step.call.container == RAW_FRAMES:
+                    if calls and sum(size for name, size in raw_bytes.items() if readers[name]) > MAX_RAW_BYTES_IN_FLIGHT:
+                        continue
+                    raw_bytes[step.name] = plan.work_of(step).output_bytes
                 unsent.remove(step)
                 deployment = _deployment_of(step, plan)
                 leave = await admit(deployment, call_cost(step.call, plan.work_of(step)) or 1.0)
@@ -99,6 +110,9 @@ async def run_plan(
             if (failure := end.result()) is None:
                 results[step.name] = response
                 on_ended(step)
+                readers.subtract(step.inputs)
+                # This frees the object store, such as of the raw frames of a film's shots.
+                results |= {name: None for name in step.inputs if not readers[name] and name != plan.output}
                 if step.is_side_effect or step.name == plan.output:
                     results[step.name] = await response
                     if on_result is not None:

@@ -16,12 +16,12 @@ import numpy as np
 import torch
 
 from aiprod_components.errors import MissingArtifactError
-from aiprod_components.tensors import AudioLatents, Latents, OpticalFlow, PromptEmbeds, Tail, TensorTree, Waveform
+from aiprod_components.tensors import AudioLatents, EncodedFile, Latents, OpticalFlow, PromptEmbeds, Tail, TensorTree, Waveform
 from deployments.messages.envelope import Envelope, TensorBytes
 
 # The classes of result that can be stored, by name. A finished video is not among them: it is stored as a media file.
 STORABLE_CLASSES: dict[str, type] = {
-    kind.__name__: kind for kind in (PromptEmbeds, Latents, AudioLatents, Waveform, OpticalFlow, Tail, TensorTree, str)
+    kind.__name__: kind for kind in (PromptEmbeds, Latents, AudioLatents, Waveform, OpticalFlow, Tail, TensorTree, EncodedFile, str)
 }
 # The supported dtypes, with their names in safetensors.
 DTYPES: dict[str, torch.dtype] = {

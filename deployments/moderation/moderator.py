@@ -68,7 +68,9 @@ class Moderator(UnhealthyAfterShutdown):
         # `inputs` are the envelopes of earlier steps. Open them, and put their results into the call's arguments.
         call = cast(CheckRequest | CheckFrames, fill(order.call, {name: envelope.open() for name, envelope in inputs.items()}))
         file = call.file if isinstance(call, CheckFrames) else ""
-        items = self._request_items(call) if isinstance(call, CheckRequest) else self._frames(file, call.npy_frame_rate)
+        items = (
+            self._request_items(call) if isinstance(call, CheckRequest) else self._frames(file, call.npy_frame_rate, call.min_per_second)
+        )
         if order.job is None:
             verdict = await self._check(items, JobPriority(), step=None)
         else:
@@ -130,7 +132,7 @@ class Moderator(UnhealthyAfterShutdown):
             for at, image in sample_upload(upload, per_second=self._frames_per_second, seconds=call.seconds):
                 yield "an uploaded image" if isinstance(upload, InputImage) else f"an uploaded video at {at:.1f} s", image
 
-    def _frames(self, file: Any, npy_frame_rate: float | None = None) -> Items:
+    def _frames(self, file: Any, npy_frame_rate: float | None = None, min_per_second: float = 0.0) -> Items:
         """Yield frames of the very bytes that clients would get."""
         if isinstance(file, Published):
             data = self._artifacts.get(file_key(file.prefix, "video"))
@@ -139,7 +141,7 @@ class Moderator(UnhealthyAfterShutdown):
             data = file.data
             media_type = "image/webp" if isinstance(file, InputImage) else "video/mp4"
         if npy_frame_rate is None:
-            samples = sample_generated(data, media_type, per_second=self._frames_per_second)
+            samples = sample_generated(data, media_type, per_second=max(self._frames_per_second, min_per_second))
         else:
             samples = list(sample_npy(data, frame_rate=npy_frame_rate, per_second=self._frames_per_second))
             del data  # up to 1 GB, which would stay in RAM while the samples wait for the scorer

@@ -16,7 +16,8 @@ from aiprod_components.pipelines.request.mixins import TEMPORAL_UPSAMPLER
 from aiprod_components.plan import describe
 from deployments.service.documents.catalogue import Abilities, Model, ModelGrid, ModelInfo, ModelLimits, ModelLora
 from deployments.service.documents.videos import describe_request
-from deployments.service.parsing.request_reader import PlannedRequest, RequestReader
+from deployments.service.parsing.planned_request import PlannedRequest
+from deployments.service.parsing.request_reader import RequestReader
 
 # The limits of uploaded media, as `GET /v1/models` shows them. `side` is in pixels.
 UPLOAD_LIMITS = {

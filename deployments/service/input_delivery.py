@@ -29,7 +29,7 @@ from deployments.results.index import ResultIndex
 from deployments.service.input_videos import AUDIO, LATENTS, VIDEO, InputVideos, Medium, placeholder_digest
 from deployments.service.job_plans import load_job_request
 from deployments.service.parsing.job_options import JobFields
-from deployments.service.parsing.request_reader import plan_request
+from deployments.service.parsing.planned_request import plan_request
 from deployments.storage.artifacts import upload_folder, upload_key
 from deployments.telemetry.logs import logger
 

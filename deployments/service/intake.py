@@ -18,8 +18,10 @@ from deployments.service.input_videos import LATENTS, InputVideos
 from deployments.service.new_job import new_job
 from deployments.service.parsing.body import Body
 from deployments.service.parsing.body_threads import BodyThreads, has_media
+from deployments.service.parsing.films import SHOTS, errors_of_shot
 from deployments.service.parsing.media_downloads import download_media
-from deployments.service.parsing.request_reader import PlannedRequest, RequestReader
+from deployments.service.parsing.planned_request import PlannedRequest
+from deployments.service.parsing.request_reader import RequestReader
 from deployments.service.parsing.stored_media import read_stored_media
 from deployments.service.parsing.uploads import LARGE_MEDIA
 from deployments.service.upload_budget import ChargeBytes, UploadBudget
@@ -76,9 +78,16 @@ class Intake:
         """
         async with self.threads.reserve(tenant, media=has_media(body)) as run:  # `run` calls a function in a thread
             body = await run(self._reader.as_json, body)
-            body = await download_media(body, self._outgoing, charge)
-            body = await read_stored_media(body, self.videos, tenant=tenant, charge=charge)
-            return await run(self._reader.plan, body)
+            shots: list[Body] = []
+            for index, shot in enumerate(body.shots):
+                with errors_of_shot(index, shot):
+                    shots.append(await self._fetch_media(shot, tenant=tenant, charge=charge))
+            body = await self._fetch_media(body, tenant=tenant, charge=charge)
+            return await run(self._reader.plan, replace(body, shots=tuple(shots)))
+
+    async def _fetch_media(self, body: Body, *, tenant: str, charge: ChargeBytes) -> Body:
+        body = await download_media(body, self._outgoing, charge)
+        return await read_stored_media(body, self.videos, tenant=tenant, charge=charge)
 
     async def submit(self, planned: PlannedRequest, origin: Origin) -> tuple[Job, bool]:
         """Store a job. Return it, and whether its idempotency key had created it before."""
@@ -108,7 +117,7 @@ class Intake:
         if planned.webhook_url is not None:
             self._outgoing.check(planned.webhook_url, field="webhook_url")
         make = partial(new_job, planned, tenant=origin.tenant)
-        is_slow_to_hash = any(getattr(planned.request, name, None) for name in LARGE_MEDIA)
+        is_slow_to_hash = any(getattr(planned.request, name, None) for name in (*LARGE_MEDIA, SHOTS))
         job, media = await asyncio.to_thread(make) if is_slow_to_hash else make()
         uploads = {upload_key(job.id, digest): data for digest, data in media.items()}
         prepared = PreparedJob(replace(job, **vars(origin)), tuple(uploads))

@@ -21,7 +21,7 @@ from deployments.jobs.records import (
 from deployments.jobs.work import task_graph_of, tasks_to_text
 from deployments.service.documents.videos import describe_request
 from deployments.service.input_videos import LATENTS, awaited_among
-from deployments.service.parsing.request_reader import PlannedRequest
+from deployments.service.parsing.planned_request import PlannedRequest
 
 
 def new_job(planned: PlannedRequest, *, tenant: str) -> tuple[NewJob, dict[str, bytes]]:

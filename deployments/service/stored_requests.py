@@ -11,7 +11,9 @@ from aiprod_components.errors import ConflictError, InvalidRequestError, Moderat
 from aiprod_components.families.base import Family, listing_loras_once
 from aiprod_components.pipelines import SCHEDULE_FIELDS, with_defaults
 from aiprod_components.pipelines.features.first_frame import plan_video
+from aiprod_components.pipelines.features.shots import request_of
 from aiprod_components.pipelines.request.derived import extend_request
+from aiprod_components.pipelines.request.film import PREVIOUS_FRAME, Film
 from aiprod_components.pipelines.request.storage import PLUGINS, UPLOAD_TYPES_BY_KEY, dump_request, load_request
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.plan import describe
@@ -20,8 +22,10 @@ from deployments.jobs.records import COMPLETED, IS_PARTIAL, Job
 from deployments.service.content import Content
 from deployments.service.input_videos import awaited_ids
 from deployments.service.job_plans import add_moderation_steps
+from deployments.service.parsing.films import SHOT_FILE, SHOTS
 from deployments.service.parsing.job_options import inherited_options
-from deployments.service.parsing.request_reader import RENAMED, RequestReader
+from deployments.service.parsing.planned_request import RENAMED
+from deployments.service.parsing.request_reader import RequestReader
 from deployments.storage.artifacts import ArtifactStore, upload_key
 
 # Fields that are included even if they equal the default. If left out, they would be drawn at random or derived from the media.
@@ -70,7 +74,7 @@ def describe_stored(job: Job, reader: RequestReader, args: ApiArgs) -> StoredReq
     family = reader.families[job.family]
     # Planning reads only each file's shape, which the stored record has. So a file's digest is passed in place of its bytes.
     request = load_request(job.record, media=str.encode, family=family)
-    path, fields, files = _rebuild_request(job, request, family)
+    path, fields, files = _rebuild_request(job, request, reader.families)
     if job.shown.get(IS_PARTIAL):
         fields["allow_partial"] = True
     can_be_extended = job.status == COMPLETED and not job.is_draft
@@ -109,31 +113,46 @@ def find_upload(job: Job, name: str, store: ArtifactStore) -> Content:
     return Content(name, key, "application/octet-stream", stat.size, stat.etag, store)
 
 
-def _rebuild_request(job: Job, request: VideoRequest, family: Family) -> tuple[str, Fields, dict[str, str]]:
+def _rebuild_request(job: Job, request: VideoRequest, families: Mapping[str, Family]) -> tuple[str, Fields, dict[str, str]]:
     """Return the path, the fields and the files of the request. No plain one has the chunks of an extension."""
     if not job.record.get("extends"):
         files = {place: MEDIA_KIND_NAMES[kind] for place, kind, _ in _uploads(job.record)}
-        needed = _without_defaults(request, family)
-        of_plugins = request.model_dump(mode="json", include=set(family.plugins.field_names))
-        fields = _client_fields({name: value for name, value in needed.items() if name not in of_plugins})
-        fields |= {name: value for name, value in of_plugins.items() if name in needed}
+        fields = _film_fields(request, job.family, families) if isinstance(request, Film) else _video_fields(request, families[job.family])
         _name_awaited_videos(job, fields, files)
-        return "/v1/videos", {"model": f"{job.family}/{job.pipeline}", **fields, **inherited_options(job)}, files
+        return "/v1/videos", {**fields, **inherited_options(job)}, files
     if job.extended_from is None:
         return f"/v1/videos/{job.id}/remix", {"prompt": request.prompt}, {}
     seconds = (request.num_frames - job.record["extends"][-1]) / request.frame_rate
     return "/v1/videos/extensions", {"video": {"id": job.extended_from}, "prompt": request.prompts[-1], "seconds": seconds}, {}
 
 
+def _video_fields(request: VideoRequest, family: Family) -> Fields:
+    needed = _without_defaults(request, family)
+    of_plugins = request.model_dump(mode="json", include=set(family.plugins.field_names))
+    fields = _client_fields({name: value for name, value in needed.items() if name not in of_plugins})
+    return {"model": f"{family.name}/{request.pipeline}", **fields, **{name: value for name, value in of_plugins.items() if name in needed}}
+
+
+def _film_fields(film: Film, model: str, families: Mapping[str, Family]) -> Fields:
+    shots: list[Fields] = []
+    for shot in film.shots:
+        fields = shot.model_dump(exclude_defaults=True, exclude={"model", "request", "video"})
+        shots.append(fields if shot.request is None else _video_fields(*request_of(shot, families)) | fields)
+    volume = {} if film.sound_volume == 1 else {"sound_volume": film.sound_volume}
+    return {"model": model, "seed": film.seed, **volume, SHOTS: shots}
+
+
 def _name_awaited_videos(job: Job, fields: Fields, files: dict[str, str]) -> None:
     """Move the files that a job still waits for out of `files`, and name their videos in `fields`."""
     ids = awaited_ids(job)
     awaited = {place: ids[digest] for place, _, digest in _uploads(job.record) if digest in ids}
-    rows = [row for value in fields.values() if isinstance(value, list) for row in value if isinstance(row, dict)]
     for place, video in awaited.items():
         del files[place]
-        if (row := next((row for row in rows if row.get("file") == place), None)) is None:
-            fields[place] = video
+        in_shot = SHOT_FILE.fullmatch(place)
+        own, name = (fields[SHOTS][int(in_shot[1])], in_shot[2]) if in_shot else (fields, place)
+        rows = (row for value in own.values() if isinstance(value, list) for row in value if isinstance(row, dict))
+        if (row := next((row for row in rows if row.get("file") == name), None)) is None:
+            own[name] = video
         else:
             del row["file"]
             row["file_id"] = video
@@ -185,7 +204,9 @@ def _settings_of(row: Fields) -> Fields:
 def _uploads(record: Fields) -> Iterator[tuple[str, str, str]]:
     """Yield the name in a body, the kind and the digest of each file."""
     for name, value in record.items():
-        if name == PLUGINS:
+        if name == SHOTS:
+            yield from _uploads_of_shots(value)
+        if name in (PLUGINS, SHOTS):
             continue
         places: Fields = {RENAMED.get(name, name): value}
         if isinstance(value, list):
@@ -195,6 +216,13 @@ def _uploads(record: Fields) -> Iterator[tuple[str, str, str]]:
                 if isinstance(medium, dict) and kind in medium:
                     stored = cast(Fields, medium)[kind]  # inside a part with its settings, or by itself
                     yield place, kind, stored if isinstance(stored, str) else stored[kind]
+
+
+def _uploads_of_shots(shots: list[Fields]) -> Iterator[tuple[str, str, str]]:
+    for index, shot in enumerate(shots):
+        for place, kind, digest in _uploads(shot["request"] or {"video": shot["video"]}):
+            if digest != PREVIOUS_FRAME.digest:
+                yield f"{SHOTS}.{index}.{place}", kind, digest
 
 
 def _plan_steps(request: VideoRequest, family: Family, reader: RequestReader, args: ApiArgs) -> list[StoredStep] | None:

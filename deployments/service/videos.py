@@ -47,7 +47,8 @@ from deployments.service.operator import OperatorService
 from deployments.service.pages import DEFAULT_PAGE_SIZE, Page, check_page, page_of
 from deployments.service.parsing.body import Body
 from deployments.service.parsing.derived_requests import DerivedRequests, split_source
-from deployments.service.parsing.request_reader import PlannedRequest, RequestReader
+from deployments.service.parsing.planned_request import PlannedRequest
+from deployments.service.parsing.request_reader import RequestReader
 from deployments.service.queue_positions import QueuePositions
 from deployments.service.reports.estimates import Estimator
 from deployments.service.reports.query_queue import ReportQueue

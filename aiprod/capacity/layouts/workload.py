@@ -23,7 +23,8 @@ from aiprod_components.pipelines import REQUIRED_MEDIA
 from aiprod_components.plan import split_stage_id
 from deployments.jobs.work import task_graph_of
 from deployments.service.parsing.body import Body
-from deployments.service.parsing.request_reader import RENAMED, PlannedRequest, RequestReader
+from deployments.service.parsing.planned_request import RENAMED, PlannedRequest
+from deployments.service.parsing.request_reader import RequestReader
 
 TypicalRequest = tuple[Mapping[str, Any], float]  # a request's body without its prompt, and its relative frequency
 Job = Mapping[str, Any]  # a job as the API returns it

@@ -17,7 +17,8 @@ from aiprod_components.pipelines import PIPELINES
 from aiprod_components.pipelines.request.field_errors import FIELD_SYNONYMS
 from deployments.service.parsing import other_clients
 from deployments.service.parsing.other_clients import Ignored, Neutral, Synonym
-from deployments.service.parsing.request_reader import INTERNAL, RENAMED, VideoFields
+from deployments.service.parsing.planned_request import RENAMED
+from deployments.service.parsing.request_reader import INTERNAL, VideoFields
 from deployments.service.parsing.shapes import NAMED_RESOLUTIONS, RESOLUTION
 from deployments.service.parsing.uploads import MEDIA_NAMES, URL
 

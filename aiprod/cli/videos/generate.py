@@ -29,6 +29,7 @@ from aiprod.cli.terminal import (
     times_table,
 )
 from aiprod.cli.videos.backend_choice import choose_server, confirming_downloads
+from aiprod.cli.videos.film_file import with_film
 from aiprod.cli.videos.options import make_warning_printer, with_settings
 from aiprod.cli.videos.outputs import check_media_output, is_stdout, with_format_of_path, with_image_defaults, write_named_by, write_output
 from aiprod_client.client import Client
@@ -42,6 +43,7 @@ if TYPE_CHECKING:
     from aiprod_components.plan import Plan
 
 Prompt = Annotated[str, typer.Argument(help="What the video shows, in any language.", show_default=False)]
+FilmFile = Annotated[Path | None, typer.Option("--film", help="A YAML file with the shots of a film, instead of a prompt.")]
 Weights = Annotated[
     str | None, typer.Option(help="A folder of weights for --model, or ORG/NAME on the hub. The video is then made in this process.")
 ]
@@ -52,7 +54,7 @@ OptionalServerUrl = Annotated[
 
 @with_settings  # replaces the parameter `settings` by one command-line option for each setting of a video
 def generate(
-    prompt: Prompt,
+    prompt: Prompt = "",
     output: Annotated[
         Path | None,
         typer.Option(
@@ -62,6 +64,7 @@ def generate(
             "[default: named by the prompt]",
         ),
     ] = None,
+    film: FilmFile = None,
     server: OptionalServerUrl = None,
     local: Annotated[bool, typer.Option("--local", help="Make the video in this process, even if a server answers.")] = False,
     weights: Weights = None,
@@ -77,6 +80,7 @@ def generate(
     If --server or AIPROD_SERVER names a server, that server must answer. Otherwise a server on this machine is used if one is
     running, and if not, the video is made in this process.
     """
+    prompt, settings = with_film(prompt, settings, film)
     check_media_output(output, as_json=as_json)
     if output is not None:
         settings = with_format_of_path(settings, output)
@@ -100,7 +104,7 @@ def generate(
         with killed_if_stuck(), nullcontext() if local_option else confirming_downloads():
             video = _run_here(prompt, settings, weights=weights, more=arg or (), plugins=plugin or (), warn=warn)
     if output is None:
-        output = write_named_by(prompt, video.data, video.media_type)
+        output = write_named_by(prompt if film is None else film.stem, video.data, video.media_type)
         size = len(video.data)
     else:
         size = write_output(video.data, output)
@@ -120,7 +124,8 @@ def generate(
 @with_settings
 @shipped_configs(exits.warn)
 def plan(
-    prompt: Prompt,
+    prompt: Prompt = "",
+    film: FilmFile = None,
     arg: named_models.FamilyArg = None,
     plugin: named_models.FamilyPlugin = None,
     as_json: AsJson = False,
@@ -132,6 +137,7 @@ def plan(
     from aiprod_components.plan import cost_of
     from deployments.service.catalogue import describe_plan
 
+    prompt, settings = with_film(prompt, settings, film)
     settings = with_image_defaults(settings)
     make = partial(family_for_planning, more=arg or (), plugins=plugin or ())
     planned = plan_for_model(prompt, settings, family_factory=make, plugins=named_models.plugin_names(arg or (), plugin or ()))

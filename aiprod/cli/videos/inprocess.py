@@ -15,7 +15,8 @@ from aiprod_components.families.base import RANDOM_WEIGHTS, Family
 from aiprod_components.hub.catalogue import CATALOGUE
 from aiprod_components.plan import Plan
 from deployments.service.catalogue import list_models
-from deployments.service.parsing.request_reader import PlannedRequest, RequestReader
+from deployments.service.parsing.planned_request import PlannedRequest
+from deployments.service.parsing.request_reader import RequestReader
 
 if TYPE_CHECKING:
     from aiprod.local.device_stages import DeviceStages  # imports torch, which planning does not need

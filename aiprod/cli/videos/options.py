@@ -76,7 +76,8 @@ def _option(name: str) -> Any:
 
 
 # `reference_video` has no option of its own: it is set when the option of `reference_videos` is given exactly once.
-OPTIONS = {name: _option(name) for name in SETTINGS if name != "reference_video"}
+# `shots` come from the file that `--film` names.
+OPTIONS = {name: _option(name) for name in SETTINGS if name not in ("reference_video", "shots")}
 
 
 def with_option_names(message: str) -> str:

@@ -12,6 +12,7 @@ from torch import Tensor
 
 from aiprod_components.architectures.aiprod.options import BackboneOptions
 from aiprod_components.calls import DecodeClip, DecodeVideo
+from aiprod_components.calls.films import FilmCall
 from aiprod_components.calls.stream import EncodePart, StreamPart
 from aiprod_components.devices.vae_memory import NO_BUDGET
 from aiprod_components.families.base import Family
@@ -51,7 +52,7 @@ class VAEDecoder(VideoDecoder):
         # `compute` may return an unfinished result, whose remaining work a replica would give to a host thread.
         return finish_in_this_thread(self.compute(call, progress))
 
-    def compute(self, call: DecodeVideo | DecodeClip | EncodePart, progress: Progress) -> Any:
+    def compute(self, call: DecodeVideo | DecodeClip | EncodePart | FilmCall[Any], progress: Progress) -> Any:
         return self._decode_clip(call, progress) if isinstance(call, DecodeClip) else super().compute(call, progress)
 
     @torch.inference_mode()

@@ -28,8 +28,9 @@ from aiprod_components.architectures.hf.placement import place_transformer, prep
 from aiprod_components.architectures.hf.weights.weight_sources import build_empty
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.calls.decoding import RAW_FRAMES
+from aiprod_components.calls.films import FilmCall
 from aiprod_components.calls.generic import CallPipeline, EncodePipelinePrompt, MediaArgument, PipelineArguments
-from aiprod_components.calls.stream import EncodePart, StreamPart
+from aiprod_components.calls.stream import EncodePart
 from aiprod_components.errors import InvalidRequestError, NumericalError, UnsupportedOptionError
 from aiprod_components.families.options import GROUP_OFFLOAD
 from aiprod_components.families.weight_sizes import StageNetwork
@@ -42,7 +43,7 @@ from aiprod_components.stages.stage_loras import StageLoras
 from aiprod_components.stages.vae_decoder import VideoDecoder
 from aiprod_components.stages.video_file import FRAMES_PER_COPY, Pixels
 from aiprod_components.tensors import Frames, TensorTree
-from aiprod_components.values import Footage, Video, VideoShape
+from aiprod_components.values import Footage, VideoShape
 
 OUTPUT_TYPE = "np"
 
@@ -304,8 +305,10 @@ class GenericDecoder(VideoDecoder):
         self._family = family
         self._pipeline = None if family.description.decoding is None else _StagePipeline(family, "vae_decoder", device)
 
-    def compute(self, call: DecodeVideo | EncodePart, progress: Progress) -> UnfinishedResult[Video | StreamPart]:
+    def compute(self, call: DecodeVideo | EncodePart | FilmCall[Any], progress: Progress) -> UnfinishedResult[Any]:
         """Decode the whole video first, since only the frames tell its shape: a pipeline may round or add to what it is asked for."""
+        if isinstance(call, FilmCall):
+            return super().compute(call, progress)
         assert isinstance(call, DecodeVideo), "a video of one chunk has no stream parts"
         (clip,) = call.clips
         pixels = clip.pixels if isinstance(clip, Frames) else self._decode(cast(TensorTree, clip), progress)

@@ -75,6 +75,35 @@ def encode_chunks(
         return path.read_bytes()
 
 
+def join_segments(segments: Iterator[bytes], *, frame_rate: float, audio: Waveform | None) -> bytes:
+    """Copy the frames of mp4 files into one, without encoding them again. They must have equal headers, and no B-frames."""
+    rate = exact_rate(frame_rate)
+    first = next(segments)
+    with tempfile.TemporaryDirectory() as folder:
+        path = Path(folder) / "video.mp4"
+        with av.open(str(path), "w", options={"movflags": "+faststart"}) as container, av.open(io.BytesIO(first), "r") as template:
+            coded = template.streams.video[0].codec_context
+            stream = container.add_stream_from_template(template.streams.video[0], opaque=True)
+            stream.codec_context.codec_tag = coded.codec_tag
+            track = None if audio is None else _AudioTrack(container, audio)
+            count = 0
+            for data in chain([first], segments):
+                with av.open(io.BytesIO(data), "r") as segment:
+                    assert segment.streams.video[0].codec_context.extradata == coded.extradata, "one model encodes all segments alike"
+                    for packet in (packet for packet in segment.demux(video=0) if packet.size):
+                        packet.stream = stream
+                        packet.time_base = 1 / rate
+                        packet.pts = packet.dts = count
+                        packet.duration = 1
+                        container.mux(packet)
+                        count += 1
+                        if track is not None:
+                            track.write(until=float(count / rate))
+            if track is not None:
+                track.close()
+        return path.read_bytes()
+
+
 def write_planes(frames: Iterator[Sequence[np.ndarray]], file: Path, *, rate: Fraction, audio: Waveform | None) -> None:
     """Write an mp4 from frames that are already YUV 4:2:0 in BT.709. Each frame is given as its three planes."""
     first = next(frames)

@@ -11,7 +11,9 @@ from aiprod_components.families.base import NO_ACCELERATION, Family, listing_lor
 from aiprod_components.pipelines import default_pipeline, parse_request, request_classes
 from aiprod_components.pipelines.features.camera import cameras_of
 from aiprod_components.pipelines.features.drafts import FIRST_FRAME_STEP_PREFIX
+from aiprod_components.pipelines.features.shots import plan_film
 from aiprod_components.pipelines.request.field_types import FirstFrame
+from aiprod_components.pipelines.request.film import Film
 from aiprod_components.pipelines.request.mixins import FromImage, Prompted, WithCamera, WithFormat
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.pipelines.with_plugins import WithPlugins
@@ -24,7 +26,7 @@ PLACEHOLDER_IMAGE = InputImage(b"made by " + FIELD.encode())  # stands in for th
 
 @listing_loras_once()  # planning often needs a family's list of LoRAs, and each listing checks every file
 def plan_video(request: VideoRequest, *, family: Family, families: Mapping[str, Family], with_plugin_stages: bool = True) -> Plan:
-    """Plan a request. If it has `first_frame_model`, that model must be among the served `families`.
+    """Plan a request. If it has `first_frame_model`, that model must be among the served `families`, as must those of a film's shots.
 
     Raises InvalidRequestError if either model cannot do its part.
     """
@@ -34,6 +36,8 @@ def plan_video(request: VideoRequest, *, family: Family, families: Mapping[str, 
             return request.plan(family, families)
         return request.plan_without_plugin_stages(family)
 
+    if isinstance(request, Film):
+        return plan_film(request, family=family, families=families, plan_video=plan_video)
     if not isinstance(request, FromImage) or (name := request.first_frame_model) is None:
         return plan(request)
     if request.image is not None:

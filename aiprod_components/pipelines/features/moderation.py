@@ -7,6 +7,7 @@ used. The checks themselves run every time.
 from dataclasses import replace
 
 from aiprod_components.calls.checks import CheckFrames, CheckRequest
+from aiprod_components.calls.films import JoinSegments
 from aiprod_components.pipelines.features.plugin_stages import npy_shape
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.plan import Plan, Ref, Step, parts_of
@@ -38,6 +39,8 @@ def with_moderation_checks(plan: Plan, request: VideoRequest, *, of_text: bool, 
             check_name = f"check_{step.name}" if step.is_side_effect else VIDEO_CHECK
             raw = npy_shape(step.call)
             check = CheckFrames(Ref(step.name), npy_frame_rate=None if raw is None else raw.frame_rate)
+            if isinstance(step.call, JoinSegments):
+                check = replace(check, min_per_second=step.call.video.frame_rate / min(step.call.lengths))
             steps.append(Step(check_name, check, is_side_effect=True))
     if prompts or uploads:
         request_check = Step(REQUEST_CHECK, CheckRequest(prompts, uploads, request.video.seconds), is_side_effect=True)

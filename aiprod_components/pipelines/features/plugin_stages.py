@@ -78,7 +78,9 @@ def with_stage(plan: Plan, use: StageUse) -> Plan:
         return steps_needed(replace(plan, steps=(*earlier, *changed, replace(last, call=decode))))
     added = use.call(Ref(last.name), _shape_of(call))
     if use.stage.takes == FRAMES:
-        raw, encoding = _without_encoding(call, use, plan)
+        if (split := split_encoding(call)) is None:
+            raise _unsuited(use, plan)
+        raw, encoding = split
         added = replace(added, encoding=replace(encoding, video=added.video))
         _check_frames(added, use, container=encoding.container)
         last = replace(last, call=raw)
@@ -138,12 +140,12 @@ def _shape_of(call: Call[Any]) -> VideoShape:
     return cast(DecodeVideo, call).video
 
 
-def _without_encoding(call: Call[Any], use: StageUse, plan: Plan) -> tuple[Call[Any], DecodeVideo]:
-    """Split a call that gives a file into the call that gives raw frames, and the description of their encoding."""
+def split_encoding(call: Call[Any]) -> tuple[Call[Any], DecodeVideo] | None:
+    """Split a call that gives a file into the call that gives raw frames, and the description of their encoding. None: it has no frames."""
     if isinstance(call, RunPluginStage) and call.encoding is not None:
         return replace(call, encoding=None), call.encoding
     if not isinstance(call, DecodeVideo):
-        raise _unsuited(use, plan)
+        return None
     raw = replace(call, container=RAW_FRAMES, sound=None, picture=None, drafts=(), enough=0.0, kept_audio=None)
     encoding = DecodeVideo((), call.video, container=call.container, sound=call.sound, drafts=call.drafts, enough=call.enough)
     return raw, replace(encoding, kept_audio=call.kept_audio)

@@ -9,18 +9,25 @@ earlier video, so their results come from the result cache.
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import UNCHAINED, Family
 from aiprod_components.pipelines.request.field_errors import validated
+from aiprod_components.pipelines.request.film import Film
 from aiprod_components.pipelines.request.mixins import Extendable
 from aiprod_components.pipelines.request.video_request import CHAINING_HINT, VideoRequest, check_text
+
+FILM_HINT = "send it again with the same seed and other shots; only those are computed"
 
 
 def remix_request(request: VideoRequest, *, prompt: str) -> VideoRequest:
     """Return the request with another prompt for all chunks. Raises InvalidRequestError for an invalid prompt."""
+    if isinstance(request, Film):
+        raise InvalidRequestError("a film cannot be remixed", field="prompt", hint=FILM_HINT)
     unchanged = {name: value for name, value in request if name != "next_prompts"}
     return validated(type(request), unchanged | {"prompt": prompt})
 
 
 def as_extendable(request: VideoRequest, family: Family) -> Extendable:
     """Return the request if its video can be extended. Raises InvalidRequestError."""
+    if isinstance(request, Film):
+        raise InvalidRequestError("extends: a film cannot be extended", field="extends", hint=FILM_HINT)
     if not request.has_frames:  # the result has no frames, only audio
         raise InvalidRequestError("extends: an audio file cannot be extended; ask for a longer one with the same seed", field="extends")
     if family.chaining == UNCHAINED:

@@ -10,6 +10,8 @@ from pydantic import BaseModel, TypeAdapter
 from aiprod_components.errors import PluginMissingError, UnknownModelError, shown
 from aiprod_components.families.base import NO_ACCELERATION, Family
 from aiprod_components.pipelines import request_classes, with_defaults
+from aiprod_components.pipelines.request.field_errors import validated
+from aiprod_components.pipelines.request.film import FILM, Film
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.pipelines.with_plugins import PLUGIN_CHOICE_FIELDS, WithPlugins
 from aiprod_components.values import Footage, InputAudio, InputImage
@@ -54,6 +56,12 @@ def dump_request(request: VideoRequest) -> tuple[dict[str, Any], dict[str, bytes
     return record, media
 
 
+def dump_with_uploads(request: VideoRequest) -> dict[str, Any]:
+    """Return the request as it is stored, but with its uploads in their places. `load_request` reads that form too."""
+    record, media = dump_request(request)
+    return _load(record, media.__getitem__)
+
+
 def _with_plugins_apart(record: dict[str, Any], request: WithPlugins) -> dict[str, Any]:
     """Move the plugins' fields under the key PLUGINS. A request that uses no plugin is stored as if the model had none."""
     built_in = request.fields_without_plugins()
@@ -88,6 +96,8 @@ def load_request(record: dict[str, Any], *, media: Callable[[str], bytes], famil
     Fields that the record lacks get the family's defaults. Raises UnknownModelError or InvalidRequestError if the
     pipeline, a plugin or a field no longer exists, and whatever `media` raises.
     """
+    if record.get("pipeline") == FILM:
+        return validated(Film, _load(record, media))
     of_plugins = _plugin_fields(record, family)
     classes = request_classes(family)
     name = record.get("pipeline")
@@ -108,8 +118,8 @@ def _dump(value: Any, media: dict[str, bytes]) -> Any:
         if isinstance(value, medium):
             media[value.digest] = value.data
             return {kind: value.digest, "known": _adapter(medium).dump_python(value, mode="json", exclude={"data"})}
-    if isinstance(value, BaseModel):
-        return {name: _dump(field, media) for name, field in value}
+    if isinstance(value, BaseModel | dict):
+        return {name: _dump(field, media) for name, field in dict(value).items()}
     if isinstance(value, tuple):
         return [_dump(item, media) for item in value]
     return value

@@ -19,6 +19,7 @@ from deployments.service.links import LinkedVideo, LinkFields, VideoLinks
 from deployments.service.names import Names
 from deployments.service.pages import Page
 from deployments.service.parsing.derived_requests import ExtensionFields, FinishFields, RemixFields
+from deployments.service.parsing.films import film_schema
 from deployments.service.parsing.image_requests import ImageFields
 from deployments.service.parsing.request_reader import RequestReader
 from deployments.service.parsing.uploads import URL_KEYS
@@ -197,7 +198,10 @@ def _request_schemas(reader: RequestReader) -> dict[str, Any]:
         own = dict(schema)
         schemas |= own.pop("$defs", {})
         schemas[f"{family}.{pipeline}"] = own
-    schemas["VideoRequest"] = {"anyOf": [schema_ref(f"{family}.{pipeline}") for family, pipeline in reader.schemas]}
+    film = film_schema()
+    schemas |= film.pop("$defs") | {"FilmRequest": film}
+    names = [*(f"{family}.{pipeline}" for family, pipeline in reader.schemas), "FilmRequest"]
+    schemas["VideoRequest"] = {"anyOf": list(map(schema_ref, names))}
     schemas |= {
         "VideoForm": VIDEO_FORM,
         "EditRequest": _edit(VIDEO_ID),

@@ -57,6 +57,7 @@ class Body:
     input_videos: tuple[str, ...] = ()  # the ids of the videos that it names as files
     # What stands for those of them that are not completed yet, by the bytes that `fields` or `files` have in their place.
     placeholders: Mapping[bytes, Upload] = field(default_factory=dict[bytes, Upload])
+    shots: "tuple[Body, ...]" = ()  # the bodies of a film's shots, once they are taken out of `fields` (`films.py`)
 
     def with_files(self, files: Mapping[str, bytes]) -> "Body":
         """Return the body with `files` added. Each file replaces the field of the same name. Raises InvalidRequestError."""

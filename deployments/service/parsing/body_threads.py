@@ -15,6 +15,7 @@ from typing import Any, Protocol
 from aiprod_components.errors import RateLimitedError
 from deployments.messages.threads import await_thread
 from deployments.service.parsing.body import Body
+from deployments.service.parsing.films import SHOTS
 from deployments.service.parsing.other_clients import MAY_HOLD_MEDIA
 from deployments.service.parsing.uploads import MEDIA_NAMES
 
@@ -70,7 +71,7 @@ class BodyThreads:
 
 def has_media(body: Body) -> bool:
     """Return whether a body may have images, videos or audio, or URLs of them."""
-    return bool(body.files) or any(body.fields.get(name) is not None for name in MEDIA_NAMES | MAY_HOLD_MEDIA)
+    return bool(body.files) or any(body.fields.get(name) is not None for name in MEDIA_NAMES | MAY_HOLD_MEDIA | {SHOTS})
 
 
 async def _run[T](threads: Executor, call: Callable[..., T], /, *arguments: Any) -> T:

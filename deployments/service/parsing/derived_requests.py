@@ -22,17 +22,15 @@ from deployments.service.job_plans import load_job_request, read_within_budget
 from deployments.service.parsing.body import Body, drop_unknown_empty
 from deployments.service.parsing.job_options import JobFields, inherited_options
 from deployments.service.parsing.other_clients import errors_as_sent, translate
+from deployments.service.parsing.planned_request import PlannedRequest, plan_request, refuse_losses
 from deployments.service.parsing.request_reader import (
     AllowPartial,
-    PlannedRequest,
     RequestReader,
     Seconds,
     Strict,
     changed_seconds,
     client_names,
     describe_changes,
-    plan_request,
-    refuse_losses,
 )
 from deployments.service.parsing.shapes import SHAPE_FIELDS
 from deployments.service.parsing.uploads import unwrap_medium

@@ -15,9 +15,9 @@ the pydantic model that validates a body for one pipeline. Media come as data UR
 import json
 import math
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Annotated, Any, Self
 
 from pydantic import (
@@ -31,8 +31,8 @@ from pydantic import (
 )
 from pydantic.fields import FieldInfo
 
-from aiprod_components.errors import ConfigError, InvalidRequestError, Subcode, UnavailableError, UnknownModelError, shown
-from aiprod_components.families.base import Family, listing_loras_once
+from aiprod_components.errors import ConfigError, InvalidRequestError, UnavailableError, UnknownModelError, shown
+from aiprod_components.families.base import Family
 from aiprod_components.pipelines import (
     choose_pipeline,
     defaults_of,
@@ -42,17 +42,12 @@ from aiprod_components.pipelines import (
     request_classes,
     warn_of_guessed_settings,
 )
-from aiprod_components.pipelines.features.first_frame import can_generate_images, plan_video
-from aiprod_components.pipelines.features.step_skipping import warn_of_acceleration
-from aiprod_components.pipelines.features.streams import with_stream_parts
+from aiprod_components.pipelines.features.first_frame import can_generate_images
 from aiprod_components.pipelines.generic import field_of
 from aiprod_components.pipelines.native import Native
 from aiprod_components.pipelines.request.field_errors import explain
 from aiprod_components.pipelines.request.guided_request import GuidedRequest
-from aiprod_components.pipelines.request.mixins import FromImage, Prompted
-from aiprod_components.pipelines.request.prompt_warnings import warn_of_truncation
 from aiprod_components.pipelines.request.video_request import VideoRequest
-from aiprod_components.plan import Plan
 from aiprod_components.plugins import Plugins
 from aiprod_components.plugins.entry_points import BUNDLED
 from aiprod_components.values import Loss
@@ -68,27 +63,25 @@ from deployments.service.parsing.body import (
     restore_blanks,
     whole_numbers,
 )
+from deployments.service.parsing.films import SHOTS, plan_film_body, split_film
 from deployments.service.parsing.job_options import JobFields
 from deployments.service.parsing.media_fit import (
     at_clip_length,
     changed_span,
     clip_rate,
-    crop_warnings,
     cut_media,
     is_edit,
     rate_warnings,
     size_warnings,
-    unused_media_warnings,
     with_keyframe_last,
 )
 from deployments.service.parsing.model_names import ModelNames
 from deployments.service.parsing.other_clients import FIELDS as OTHER_FIELDS
 from deployments.service.parsing.other_clients import TURNED_OFF, ByModel, errors_as_sent, list_references, translate, translate_for
+from deployments.service.parsing.planned_request import RENAMED, PlannedRequest, plan_request, refuse_losses
 from deployments.service.parsing.shapes import FieldChange, Shape, split_shape
 from deployments.service.parsing.uploads import MEDIA, MEDIA_NAMES, Uploads, unwrap_media
 
-# Maps a field's name in a pipeline's request to its name in a client's body, where the two differ.
-RENAMED = {"frame_rate": "fps", "image": "input_reference", "extends": "video"}
 PART_OF = {"height": "size", "width": "size"}  # request fields that clients set through another field
 # Request fields that clients cannot set. The server sets `extends` when it extends a video. That field is in RENAMED
 # so that its errors name `video`, the field in which the client names the video to extend.
@@ -142,73 +135,6 @@ class VideoFields(JobFields):
     allow_partial: AllowPartial = False
 
 
-@dataclass(frozen=True)
-class PlannedRequest:
-    """A validated request with its plan, the options of its job, and the warnings for its client.
-
-    If the request finishes a draft, `finishes` has the draft's id and plan. If it extends a video, `extends` has that video's.
-    `losses` has the warnings that say that a part of the input was not used.
-    """
-
-    family: Family
-    request: VideoRequest
-    plan: Plan
-    priority: int = 0
-    webhook_url: str | None = None
-    warnings: tuple[str, ...] = ()
-    stream: bool = False
-    finishes: tuple[str, Plan] | None = None
-    extends: tuple[str, Plan] | None = None
-    user: str | None = None
-    metadata: Mapping[str, str] | None = None
-    deadline_seconds: float | None = None
-    losses: tuple[Loss, ...] = ()
-    input_videos: tuple[str, ...] = ()  # the ids of the videos that it takes as files
-    awaits_source: bool = False  # whether the video that it extends is not completed yet
-
-
-@listing_loras_once()
-def plan_request(
-    request: VideoRequest, *, family: Family, families: Mapping[str, Family], options: JobFields, warnings: Iterable[str] = ()
-) -> PlannedRequest:
-    """Plan a request, and add what its client should know of it to the `warnings`. May decode its images.
-
-    One of the `families` may make its first frame.
-    """
-    plan = plan_video(request, family=family, families=families)
-    crops = [Loss(f"{RENAMED.get(field, field)}: {loss}", field="size") for field, loss in crop_warnings(request, family)]
-    parts = ((RENAMED.get(field, field), loss) for field, loss in unused_media_warnings(request))
-    unread = [Loss(f"{field}: {loss}", field=field.partition(".")[0]) for field, loss in parts]
-    said = [*warnings, *crops, *unread, *request.warnings_for(family), *plan.losses]
-    if isinstance(request, FromImage) and request.first_frame_model not in (None, family.name):
-        said += warn_of_truncation(request.prompt, field="prompt", family=families[request.first_frame_model])
-    if isinstance(request, Prompted) and request.is_accelerated:
-        said += warn_of_acceleration(plan, family)
-    if (warn := family.architecture.warnings) is not None:
-        said += warn.load()(family, request, plan)
-    plan = with_stream_parts(plan) if options.stream else plan
-    return PlannedRequest(
-        family,
-        request,
-        plan,
-        priority=options.priority,
-        webhook_url=options.webhook_url or None,
-        warnings=tuple(map(str, said)),
-        stream=options.stream,
-        user=options.user or None,
-        metadata=options.metadata or None,
-        deadline_seconds=options.deadline_seconds,
-        losses=tuple(warning for warning in said if isinstance(warning, Loss)),
-    )
-
-
-def refuse_losses(losses: Iterable[Loss], *, allowed: bool) -> None:
-    """Raise InvalidRequestError for the first loss of a new request, unless it has `allow_partial`."""
-    if not allowed and (loss := next(iter(losses), None)):
-        hint = "or set allow_partial to true to accept that"
-        raise InvalidRequestError(str(loss), field=loss.field, hint=hint, subcode=Subcode.PARTIAL_RESULT)
-
-
 @contextmanager
 def client_names(renamed: Mapping[str, str] = RENAMED) -> Iterator[None]:
     """Let errors that name a request's field name the client's instead."""
@@ -231,6 +157,7 @@ API_FIELDS = {
     *PART_OF.values(),
     "aspect_ratio",
     "resolution",
+    SHOTS,
     *OTHER_FIELDS,
     *TURNED_OFF,
 }
@@ -349,7 +276,9 @@ class RequestReader:
     def as_json(self, body: Body) -> Body:
         """Return a body with our field names, and a form's texts as the values that JSON has. Raises what `plan` raises."""
         body = translate(body)
-        body = list_references(self._family_of(body), body)
+        if SHOTS in body.fields:
+            return split_film(body, as_json=self.as_json)
+        body = list_references(self.family_of(body), body)
         family, pipeline = self._choose(body)
         key = (family.name, pipeline)
         body = translate_for(family, body, known=self._model_of(key).model_fields)
@@ -370,6 +299,8 @@ class RequestReader:
 
         Raises InvalidRequestError, UnknownModelError or UnavailableError, with the client's field, its value and the way out.
         """
+        if body.shots:
+            return plan_film_body(body, self)
         family, pipeline = self._choose(body)
         known = self._model_of((family.name, pipeline)).model_fields
         body = drop_unknown_empty(body, known=known)
@@ -400,7 +331,8 @@ class RequestReader:
                 refuse_losses((loss for loss in planned.losses if loss.field != "size" or not has_size), allowed=fields.allow_partial)
                 return replace(planned, input_videos=body.input_videos)
 
-    def _family_of(self, body: Body) -> Family:
+    def family_of(self, body: Body) -> Family:
+        """Return the model that a body names, or the default one."""
         model = body.fields.get("model", self._default)
         if not isinstance(model, str):
             message = f"model must be a string, got {shown(model)}"
@@ -409,7 +341,7 @@ class RequestReader:
 
     def _choose(self, body: Body) -> tuple[Family, str]:
         fields = body.fields
-        family = self._family_of(body)
+        family = self.family_of(body)
         _, pipeline = choose_pipeline(
             self.names.resolve(fields.get("model", self._default)),
             named=fields.get("pipeline"),

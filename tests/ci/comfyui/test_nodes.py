@@ -254,3 +254,13 @@ def test_a_batch_of_images_is_refused_unless_its_first_is_allowed(comfy: Any, ap
         run(comfy, picture=torch.ones(3, 64, 64, 3))
     assert not created(api)
     assert run(comfy, picture=torch.ones(3, 64, 64, 3), allow_partial=True)
+
+
+def test_chained_shots_and_music_are_one_request_for_a_film(comfy: Any, api: Server) -> None:
+    usual = {"model": "default", "frames": 0, "continues": False, "fade_seconds": 0.0}
+    (first,) = comfy.shot.execute("a red ball", **usual).args
+    (shots,) = comfy.shot.execute("a blue ball", **usual | {"continues": True}, before=first).args
+    assert run(comfy, "", shots=shots, sound={"waveform": torch.zeros(1, 2, 8000), "sample_rate": 8000})
+    (body,) = created(api)
+    assert body["shots"] == [{"prompt": "a red ball"}, {"prompt": "a blue ball", "continues": True}]
+    assert body["sound"]["audio_url"].startswith("data:audio/wav")

@@ -11,7 +11,8 @@ from aiprod_client import Keyframe, VideoSettings
 from aiprod_client.grpc_client import ask_for
 from aiprod_client.settings import FILE_LISTS, FILES
 from aiprod_components.pipelines import PIPELINES, fields_of
-from deployments.service.parsing.request_reader import PART_OF, RENAMED, VideoFields
+from deployments.service.parsing.planned_request import RENAMED
+from deployments.service.parsing.request_reader import PART_OF, VideoFields
 from deployments.service.parsing.uploads import MEDIA_NAMES
 from tests.support.bodies import picture
 

@@ -26,9 +26,9 @@ def load(monkeypatch: pytest.MonkeyPatch) -> Any:
     spec.loader.exec_module(module)
     nodes, server = (sys.modules[f"{spec.name}.{name}"] for name in ("nodes", "server"))
     monkeypatch.setattr(server, "POLL_SECONDS", 0.02)
-    video, lora = asyncio.run(asyncio.run(module.comfy_entrypoint()).get_node_list())
+    video, lora, shot = asyncio.run(asyncio.run(module.comfy_entrypoint()).get_node_list())
     shown, cancel = sys.modules["comfy_api.latest"].ComfyAPI.shown, sys.modules["comfy.model_management"]
-    return SimpleNamespace(video=video, lora=lora, shown=shown, cancel=cancel, module=nodes, server=server)
+    return SimpleNamespace(video=video, lora=lora, shot=shot, shown=shown, cancel=cancel, module=nodes, server=server)
 
 
 def run(comfy: Any, prompt: str = "a red ball", **inputs: Any) -> bytes:

@@ -153,6 +153,7 @@ function useActs({ videos, families, family, chosen, viewer, setDraft, setNotice
   };
   const rerun = async video => {
     const own = families.find(({ id }) => id === video.model);
+    if (video.pipeline === "film") return void (location.hash = "storyboard");
     if (!own || !(video.pipeline in own.pipelines)) {
       return fill(old => ({ ...old, prompt: video.prompt }), `The form has only this video's prompt: ${video.model}/${video.pipeline} is not served now.`);
     }

@@ -13,12 +13,16 @@ from hypothesis import strategies as st
 from PIL import Image
 
 from aiprod.capacity.rehearsal.runner import Rehearsal
+from aiprod_components.architectures import make_family
 from aiprod_components.calls import Sample
+from aiprod_components.devices.detection import CPU
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.local import NoProgress
+from aiprod_components.local import LocalStages, NoProgress, run_plan
+from aiprod_components.media.decode import decode_video
 from aiprod_components.media.readers import video_probe
 from aiprod_components.pipelines.request.derived import extend_request
 from aiprod_components.plan import fill, identify
+from deployments.service.parsing.body import Body
 from deployments.service.parsing.request_reader import RequestReader
 from tests.support.components.architectures.diffusers.asking import Served, pattern, sent, sent_video
 from tests.support.small_videos import run_steps
@@ -200,3 +204,17 @@ def test_a_mask_video_is_refused_beyond_one_chunk(serve):
 def test_no_video_is_too_long_to_be_the_input_of_another(serve):
     with pytest.raises(InvalidRequestError, match=f"at most {video_probe.MAX_SECONDS} seconds"):
         serve("wan-2.2-5b").read(num_frames=801, fps=1)
+
+
+@pytest.mark.parametrize("name", ["wan-2.2-5b", pytest.param("h3", marks=pytest.mark.slow)])
+def test_a_film_continues_a_shot_of_another_model(serve, name):
+    served = serve(name)
+    miniature = make_family("miniature")
+    first = {"prompt": "a red ball", "model": "miniature/ti2vid_one_stage", "size": "64x64", "num_frames": 5, "num_inference_steps": 1}
+    second = {"prompt": "a", "size": "64x64", "num_frames": WINDOWS.get(name, 9), "num_inference_steps": served.family.limits.min_steps}
+    body = Body({"model": "it", "shots": [first, second | {"continues": True}]}, is_json=True)
+    plan = RequestReader({"it": served.family, "miniature": miniature}).read(body).plan
+    others = LocalStages(miniature, device=CPU)
+    stages = {step.stage_id: (others if step.other_family else served.stages)[step.call.stage] for step in plan.steps}
+    assert plan.other_families == ["miniature"]
+    assert len(decode_video(run_plan(plan, stages=stages).data)) == 4 + round(second["num_frames"] * 16 / served.family.video.frame_rate)

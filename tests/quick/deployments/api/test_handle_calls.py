@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 import torch
 
-from aiprod import AiprodError, InvalidRequestError, Keyframe, VideoSettings
+from aiprod import AiprodError, InvalidRequestError, Keyframe, Shot, VideoSettings
 from aiprod_components.errors import CancelledError, ModerationError, UnauthenticatedError
 from aiprod_components.watermarks import make_watermark
 from deployments.api.handle_calls import HandleCalls
@@ -99,6 +99,13 @@ def test_the_server_opens_no_path_of_a_caller(tmp_path, field):
     value = {"image": path, "reference_images": [str(path)], "keyframes": (Keyframe(path, 0),)}[field]
     error = refusal(make_api(tmp_path / "data"), settings=VideoSettings(**{field: value}))
     assert error.field == field and "read_bytes" in error.message
+
+
+@pytest.mark.parametrize("field", ["video", "image"])
+def test_the_server_opens_no_path_in_a_shot(tmp_path, field):
+    shot = Shot(video="private.mp4") if field == "video" else Shot("a ball", VideoSettings(image="private.png"))
+    error = refusal(make_api(tmp_path), settings=VideoSettings(shots=[shot]))
+    assert error.field == f"shots.0.{field}" and "read_bytes" in error.message
 
 
 @pytest.mark.parametrize("field", ["reference_images", "keyframes"])

@@ -5,7 +5,8 @@ import pytest
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.pipelines.request.field_errors import missing_fields
 from aiprod_components.values import Loss
-from deployments.service.parsing.request_reader import client_names, refuse_losses
+from deployments.service.parsing.planned_request import refuse_losses
+from deployments.service.parsing.request_reader import client_names
 from deployments.service.problems import problem_of
 
 

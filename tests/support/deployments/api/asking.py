@@ -11,7 +11,7 @@ from starlette.requests import Request
 
 from deployments.api.http.bodies import read_body
 from deployments.service.parsing.body import Body, parse_form, parse_json
-from deployments.service.parsing.request_reader import PlannedRequest
+from deployments.service.parsing.planned_request import PlannedRequest
 from testbed.servers.api import READER, Api
 
 SMALL = {"prompt": "a red ball", "num_frames": 5, "size": "64x64", "num_inference_steps": 2, "seed": 3}

@@ -10,7 +10,8 @@ from PIL import Image
 from aiprod_components.errors import InvalidMediaError, InvalidRequestError
 from aiprod_components.media.sandbox import client
 from deployments.service.parsing.body import parse_form, parse_json
-from deployments.service.parsing.request_reader import PlannedRequest, RequestReader
+from deployments.service.parsing.planned_request import PlannedRequest
+from deployments.service.parsing.request_reader import RequestReader
 from testbed.servers.api import READER
 from tests.support.bodies import footage, picture
 from tests.support.components.media.audio import audio_file, tone

@@ -79,7 +79,16 @@ class ComfyExtension:
     pass
 
 
-KINDS = {"String": "STRING", "Combo": "COMBO", "Int": "INT", "Float": "FLOAT", "Boolean": "BOOLEAN", "Image": "IMAGE", "Video": "VIDEO"}
+KINDS = {
+    "String": "STRING",
+    "Combo": "COMBO",
+    "Int": "INT",
+    "Float": "FLOAT",
+    "Boolean": "BOOLEAN",
+    "Image": "IMAGE",
+    "Video": "VIDEO",
+    "Audio": "AUDIO",
+}
 io = SimpleNamespace(
     ComfyNode=object, Schema=SimpleNamespace, NodeOutput=NodeOutput, Custom=_type, **{name: _type(kind) for name, kind in KINDS.items()}
 )
