@@ -40,4 +40,4 @@ class CheckFrames(Check):
 
     file: Input[Any]  # the result of the step that made the video or image
     npy_frame_rate: float | None = None  # set if the file is an npy, which does not state its frame rate
-    min_per_second: float = 0.0  # check at least so many frames of each second, so that a film's shortest shot is seen
+    cuts: tuple[float, ...] = ()  # the seconds at which a film's shots begin; each is checked, however short it is

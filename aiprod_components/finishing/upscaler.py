@@ -86,6 +86,8 @@ def _load(file: Path) -> Any:
         network = spandrel.ModelLoader().load_from_state_dict(spandrel.canonicalize_state_dict(stored or {}))
     except spandrel.UnsupportedModelError as error:
         raise CheckpointError(f"{file} holds no weights of a network that spandrel knows", hint=way_out) from error
+    except (RuntimeError, KeyError) as error:
+        raise CheckpointError(f"{file} lacks some weights of its network, or has others", hint=way_out) from error
     if network.purpose != "SR" or (network.input_channels, network.output_channels) != (3, 3):
         raise CheckpointError(f"{file} holds a {network.architecture.name} that does not enlarge RGB images", hint=way_out)
     return network

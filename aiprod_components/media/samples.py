@@ -1,7 +1,8 @@
 """Pick the frames of a video that content moderation checks: the first frame, `per_second` frames each second, and the last frame."""
 
 import io
-from collections.abc import Iterable, Iterator
+from bisect import bisect
+from collections.abc import Iterable, Iterator, Sequence
 from math import ceil
 
 import av
@@ -39,12 +40,12 @@ def sample_upload(upload: InputImage | Footage, *, per_second: float, seconds: f
         yield number / rate, Image.fromarray(frame)
 
 
-def sample_generated(data: bytes, media_type: str, *, per_second: float) -> TimedImages:
+def sample_generated(data: bytes, media_type: str, *, per_second: float, cuts: Sequence[float] = ()) -> TimedImages:
     """Sample a generated video, image or animated preview. Never use this for uploads: it decodes outside the sandbox."""
     if media_type != "video/mp4":
         yield from ((at, _shrink(image)) for at, image in _subsample(_images(data), per_second))
         return
-    for at, frame in _subsample(_decode_for_sampling(data, per_second), per_second):
+    for at, frame in _subsample(_decode_for_sampling(data, per_second, cuts), per_second, cuts):
         yield at, _shrink(Image.fromarray(as_rgb(frame).to_ndarray()))
 
 
@@ -55,7 +56,7 @@ def sample_npy(data: bytes, *, frame_rate: float, per_second: float) -> TimedIma
         yield at, _shrink(Image.fromarray(frame))
 
 
-def _decode_for_sampling(data: bytes, per_second: float) -> Iterator[tuple[float, av.VideoFrame]]:
+def _decode_for_sampling(data: bytes, per_second: float, cuts: Sequence[float]) -> Iterator[tuple[float, av.VideoFrame]]:
     """Yield a video's frames with their times.
 
     To save time in H.264, a frame is skipped if it will not be sampled and no other frame needs it for decoding.
@@ -66,7 +67,7 @@ def _decode_for_sampling(data: bytes, per_second: float) -> Iterator[tuple[float
         # The timestamps (pts) of all frames, in the order in which they are shown.
         shown = sorted(each.pts for each in packets if each.pts is not None and not each.is_discard)
         times = ((float(pts * (stream.time_base or 0)), pts) for pts in shown)
-        unwanted = set(shown) - {pts for _, pts in _subsample(times, per_second)}
+        unwanted = set(shown) - {pts for _, pts in _subsample(times, per_second, cuts)}
         for packet in packets:
             may_skip = stream.codec_context.name == "h264" and packet.pts in unwanted
             stream.codec_context.skip_frame = "NONREF" if may_skip else "DEFAULT"
@@ -81,12 +82,12 @@ def _images(data: bytes) -> TimedImages:
         at += frame.info.get("duration", 0) / 1000
 
 
-def _subsample[T](frames: Iterable[tuple[float, T]], per_second: float) -> Iterator[tuple[float, T]]:
-    """Yield the first frame of each period, and the last frame of all."""
+def _subsample[T](frames: Iterable[tuple[float, T]], per_second: float, cuts: Sequence[float] = ()) -> Iterator[tuple[float, T]]:
+    """Yield the first frame of each period and after each of the seconds `cuts`, and the last frame of all."""
     period = None
     left_out = None
     for at, frame in frames:
-        if (own := int(at * per_second + 1e-6)) == period:
+        if (own := (int(at * per_second + 1e-6), bisect(cuts, at + 1e-6))) == period:
             left_out = at, frame
         else:
             period = own

@@ -16,7 +16,7 @@ from pydantic import TypeAdapter
 from aiprod_components.calls.decoding import SEGMENT, DecodeVideo
 from aiprod_components.calls.films import EncodeSegment, FilmCall, JoinSegments, ShotAudio, ShotFrames, TakeLastFrame
 from aiprod_components.media.audio import OUTPUT_SAMPLE_RATE, STEREO, read_audio, to_played
-from aiprod_components.media.footage import read_footage
+from aiprod_components.media.footage import probe_footage, read_footage
 from aiprod_components.media.output.encode import encode_still, join_segments
 from aiprod_components.media.output.encoders import Encoder
 from aiprod_components.stages.base import Progress
@@ -109,7 +109,8 @@ def _join(call: JoinSegments, progress: Progress) -> Video:
 
 
 def _mix(call: JoinSegments, progress: Progress) -> Waveform | None:
-    if call.music is None and not call.audio:
+    heard = [shot for shot in call.audio if not _is_silent(shot.encoding)]
+    if call.music is None and not heard:
         return None
     seconds = call.video.seconds
     mixed = np.zeros((STEREO, _samples(seconds)), np.float32)
@@ -117,12 +118,17 @@ def _mix(call: JoinSegments, progress: Progress) -> Waveform | None:
         music = read_audio(call.music, sample_rate=OUTPUT_SAMPLE_RATE, start=0.0, seconds=seconds)
         is_cut = (call.music.seconds or 0.0) > seconds + MUSIC_FADE_SECONDS
         _add(mixed, call.music_volume * music, start=0.0, fade_in=0.0, fade_out=min(MUSIC_FADE_SECONDS, seconds / 4) if is_cut else 0.0)
-    for shot in call.audio:
+    for shot in heard:
         progress.advance(0, len(call.segments))
         # Even a cut fades for a moment, since it would click.
         _add(mixed, _own_audio(shot), start=shot.start, fade_in=max(shot.fade_in, FADE_SECONDS), fade_out=max(shot.fade_out, FADE_SECONDS))
     mixed /= max(mixed.max(), -mixed.min(), 1.0)  # the sum may exceed full scale
     return Waveform(torch.from_numpy(mixed)[None], OUTPUT_SAMPLE_RATE)
+
+
+def _is_silent(encoding: DecodeVideo) -> bool:
+    """Return whether a file has no audio. The plan cannot know that of one that another server makes."""
+    return isinstance(encoding.sound, Footage) and not probe_footage(Footage(encoding.sound.data)).sound_seconds
 
 
 def _own_audio(shot: ShotAudio) -> np.ndarray:

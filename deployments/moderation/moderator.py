@@ -68,9 +68,7 @@ class Moderator(UnhealthyAfterShutdown):
         # `inputs` are the envelopes of earlier steps. Open them, and put their results into the call's arguments.
         call = cast(CheckRequest | CheckFrames, fill(order.call, {name: envelope.open() for name, envelope in inputs.items()}))
         file = call.file if isinstance(call, CheckFrames) else ""
-        items = (
-            self._request_items(call) if isinstance(call, CheckRequest) else self._frames(file, call.npy_frame_rate, call.min_per_second)
-        )
+        items = self._request_items(call) if isinstance(call, CheckRequest) else self._frames(file, call.npy_frame_rate, call.cuts)
         if order.job is None:
             verdict = await self._check(items, JobPriority(), step=None)
         else:
@@ -132,7 +130,7 @@ class Moderator(UnhealthyAfterShutdown):
             for at, image in sample_upload(upload, per_second=self._frames_per_second, seconds=call.seconds):
                 yield "an uploaded image" if isinstance(upload, InputImage) else f"an uploaded video at {at:.1f} s", image
 
-    def _frames(self, file: Any, npy_frame_rate: float | None = None, min_per_second: float = 0.0) -> Items:
+    def _frames(self, file: Any, npy_frame_rate: float | None = None, cuts: tuple[float, ...] = ()) -> Items:
         """Yield frames of the very bytes that clients would get."""
         if isinstance(file, Published):
             data = self._artifacts.get(file_key(file.prefix, "video"))
@@ -141,7 +139,7 @@ class Moderator(UnhealthyAfterShutdown):
             data = file.data
             media_type = "image/webp" if isinstance(file, InputImage) else "video/mp4"
         if npy_frame_rate is None:
-            samples = sample_generated(data, media_type, per_second=max(self._frames_per_second, min_per_second))
+            samples = sample_generated(data, media_type, per_second=self._frames_per_second, cuts=cuts)
         else:
             samples = list(sample_npy(data, frame_rate=npy_frame_rate, per_second=self._frames_per_second))
             del data  # up to 1 GB, which would stay in RAM while the samples wait for the scorer

@@ -112,6 +112,8 @@ class JobResults:
             owned = self._index.own(self._claim, roles)
         self.job = job
         found = {name: owned[key] for name, key in self.keys.items() if key in owned}
+        # Another job's finished video is a folder of files, which only the plan's output can take.
+        found = {name: cached for name, cached in found.items() if name == self.plan.output or "files" not in cached.meta}
         if is_repeated or job.is_draft or job.finished_from or job.extended_from:
             found = self._compare_with_store(found)
         if self._paused_state_key is not None:

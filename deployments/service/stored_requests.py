@@ -139,7 +139,7 @@ def _film_fields(film: Film, model: str, families: Mapping[str, Family]) -> Fiel
         fields = shot.model_dump(exclude_defaults=True, exclude={"model", "request", "video"})
         shots.append(fields if shot.request is None else _video_fields(*request_of(shot, families)) | fields)
     volume = {} if film.sound_volume == 1 else {"sound_volume": film.sound_volume}
-    return {"model": model, "seed": film.seed, **volume, SHOTS: shots}
+    return {"prompt": film.prompt, "model": model, "seed": film.seed, **volume, SHOTS: shots}
 
 
 def _name_awaited_videos(job: Job, fields: Fields, files: dict[str, str]) -> None:

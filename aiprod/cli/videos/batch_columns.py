@@ -54,7 +54,7 @@ SYNONYMS = {
 }
 # The request fields that a column may set.
 COLUMN_FIELDS = {
-    *("custom_id", "size", "aspect_ratio", *MEDIA_NAMES),
+    *("custom_id", "size", "aspect_ratio", "sound_volume", *MEDIA_NAMES),
     *(VideoFields.model_fields.keys() - {"metadata"}),  # excluded: data sets use that column name for anything
     # Each pipeline's fields, under the names that clients use (RENAMED), without those that clients cannot set (INTERNAL).
     *(RENAMED.get(name, name) for each in PIPELINES.values() for name in each.model_fields if name not in INTERNAL),

@@ -29,29 +29,18 @@ from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.files.tables.records import Record
 from aiprod_components.files.text_files import same_name
 from aiprod_components.media.readers.video_probe import MAX_BYTES
-from aiprod_components.pipelines import PIPELINES, SCHEDULE_FIELDS
+from aiprod_components.pipelines import PIPELINES
 from aiprod_components.words import words_in
 from deployments.service.batch_input import ENDPOINT, IMAGES_ENDPOINT
 from deployments.service.parsing.body import Body
+from deployments.service.parsing.defaults import set_in_other_words
+from deployments.service.parsing.films import SHOTS, VIDEO
 from deployments.service.parsing.image_requests import read_images
-from deployments.service.parsing.shapes import SHAPE_FIELDS
 from deployments.service.parsing.uploads import LIST_URL_KEYS, URL, URL_KEYS
 
 Fields = dict[str, Any]  # the fields of a request, by name
 
 LENGTH_FIELDS = {"seconds", "num_frames"}  # the fields that set a video's length
-# Each pair has two ways to set the same thing. A row that uses one way does not inherit the other way from the command's
-# options. For example, a row with `num_frames` ignores --seconds.
-ALTERNATIVES = (
-    ({"seconds"}, {"num_frames"}),
-    ({"size"}, {"width", "height", *SHAPE_FIELDS}),
-    ({"input_reference"}, {"first_frame_model"}),
-    ({"mask"}, {"mask_video"}),
-    ({"reference_video"}, {"reference_videos"}),
-    ({"sound"}, {"reference_sounds"}),
-    ({"lora"}, {"loras"}),
-    ({"sigmas"}, SCHEDULE_FIELDS),
-)
 MAX_PROMPT_IN_ID = 40  # the most characters of the prompt that a generated row id includes
 MAX_ID_LENGTH = 512  # the most characters of a row id
 SHOWN_COLUMNS = 20  # the most column names that a message lists
@@ -216,8 +205,8 @@ class _RowReader:
                 self.left_out.add(column)
             elif is_blank(field, cell):
                 blank_cells[field] = cell
-            elif is_line or field in COLUMN_FIELDS or field in plugin_fields:
-                if is_line:
+            elif is_line or field in COLUMN_FIELDS or field in plugin_fields or _is_film(field, cell):
+                if is_line or field == SHOTS:
                     value = cell
                 elif field in plugin_fields:
                     value = read_plugin_cell(field, cell, plugin_fields[field])
@@ -256,16 +245,22 @@ class _RowReader:
 
     def _complete(self, own: Fields) -> Fields:
         """Return a row's body, with the files that it names and the options that it leaves open."""
-        body = dict(own)
-        for field in own.keys() & URL_KEYS.keys():
-            body[field] = self._medium(own[field], URL_KEYS[field])
-        for field in own.keys() & LIST_URL_KEYS.keys():
-            listed = own[field] if isinstance(own[field], list) else [own[field]]
-            body[field] = [self._medium(each, LIST_URL_KEYS[field]) for each in listed]
+        body = self._with_media(own, URL_KEYS)
+        if _is_film(SHOTS, own.get(SHOTS)):
+            body[SHOTS] = [self._with_media(shot, URL_KEYS | {VIDEO: "video_url"}) for shot in own[SHOTS]]
         if own.get("output_format") in IMAGE_FORMATS and LENGTH_FIELDS.isdisjoint(own):
             body["num_frames"] = 1
         replaced = _replaced_options(body, pipelines={*PIPELINES, *self._plugins.pipelines})
         return {name: value for name, value in self._options.items() if name not in replaced} | body
+
+    def _with_media(self, own: Fields, url_keys: Mapping[str, str]) -> Fields:
+        body = dict(own)
+        for field in own.keys() & url_keys.keys():
+            body[field] = self._medium(own[field], url_keys[field])
+        for field in own.keys() & LIST_URL_KEYS.keys():
+            listed = own[field] if isinstance(own[field], list) else [own[field]]
+            body[field] = [self._medium(each, LIST_URL_KEYS[field]) for each in listed]
+        return body
 
     def _medium(self, value: Any, key: str) -> Any:
         if not isinstance(value, str) or URL.match(value):
@@ -309,12 +304,12 @@ def _named_row(own_id: Any, *, prompt: str, position: int) -> Row:
 def _replaced_options(own: Fields, *, pipelines: Collection[str]) -> set[str]:
     """Return the options that a row sets in other words."""
     replaced = {"pipeline"} if str(own.get("model")).rpartition("/")[2] in pipelines else set[str]()
-    for one, other in ALTERNATIVES:
-        if not one.isdisjoint(own):
-            replaced |= other
-        if not other.isdisjoint(own):
-            replaced |= one
-    return replaced
+    return replaced | set_in_other_words(own)
+
+
+def _is_film(field: str | None, cell: Any) -> bool:
+    """Return whether a cell holds the shots of a film. Any other column of that name is the user's own data."""
+    return field == SHOTS and isinstance(cell, list) and all(isinstance(shot, dict) for shot in cell)
 
 
 def _how_to_ignore(column: str) -> str:

@@ -29,7 +29,6 @@ from aiprod.cli.terminal import (
     times_table,
 )
 from aiprod.cli.videos.backend_choice import choose_server, confirming_downloads
-from aiprod.cli.videos.film_file import with_film
 from aiprod.cli.videos.options import make_warning_printer, with_settings
 from aiprod.cli.videos.outputs import check_media_output, is_stdout, with_format_of_path, with_image_defaults, write_named_by, write_output
 from aiprod_client.client import Client
@@ -80,10 +79,10 @@ def generate(
     If --server or AIPROD_SERVER names a server, that server must answer. Otherwise a server on this machine is used if one is
     running, and if not, the video is made in this process.
     """
-    prompt, settings = with_film(prompt, settings, film)
     check_media_output(output, as_json=as_json)
     if output is not None:
         settings = with_format_of_path(settings, output)
+    prompt, settings = _with_film(prompt, settings, film)
     settings = with_image_defaults(settings)
     # The option that forces the video to be made in this process, if any.
     local_option = exits.first_given_option({"--local": local, "--weights": weights, "--arg": arg, "--plugin": plugin})
@@ -137,7 +136,7 @@ def plan(
     from aiprod_components.plan import cost_of
     from deployments.service.catalogue import describe_plan
 
-    prompt, settings = with_film(prompt, settings, film)
+    prompt, settings = _with_film(prompt, settings, film)
     settings = with_image_defaults(settings)
     make = partial(family_for_planning, more=arg or (), plugins=plugin or ())
     planned = plan_for_model(prompt, settings, family_factory=make, plugins=named_models.plugin_names(arg or (), plugin or ()))
@@ -185,6 +184,16 @@ def models(
         if (loras := loras_table(found)).row_count:
             out.say("LoRAs:")
             out.print(loras)
+
+
+def _with_film(prompt: str, settings: VideoSettings, file: Path | None) -> tuple[str, VideoSettings]:
+    if file is None:
+        if not prompt:
+            raise InvalidRequestError("prompt is required; give one, or a film as --film FILE", field="prompt")
+        return prompt, settings
+    from aiprod.cli.videos.film_file import with_film  # imports the server's parser
+
+    return with_film(prompt, settings, file)
 
 
 def _for_user(settings: VideoSettings, user: str, *, server: str | None) -> VideoSettings:

@@ -5,6 +5,7 @@ used. The checks themselves run every time.
 """
 
 from dataclasses import replace
+from itertools import accumulate
 
 from aiprod_components.calls.checks import CheckFrames, CheckRequest
 from aiprod_components.calls.films import JoinSegments
@@ -40,7 +41,7 @@ def with_moderation_checks(plan: Plan, request: VideoRequest, *, of_text: bool, 
             raw = npy_shape(step.call)
             check = CheckFrames(Ref(step.name), npy_frame_rate=None if raw is None else raw.frame_rate)
             if isinstance(step.call, JoinSegments):
-                check = replace(check, min_per_second=step.call.video.frame_rate / min(step.call.lengths))
+                check = replace(check, cuts=tuple(frames / step.call.video.frame_rate for frames in accumulate(step.call.lengths)))
             steps.append(Step(check_name, check, is_side_effect=True))
     if prompts or uploads:
         request_check = Step(REQUEST_CHECK, CheckRequest(prompts, uploads, request.video.seconds), is_side_effect=True)

@@ -55,6 +55,7 @@ def request_of(shot: Shot, families: Mapping[str, Family]) -> tuple[VideoRequest
 
 def plan_film(film: Film, *, family: Family, families: Mapping[str, Family], plan_video: PlanVideo) -> Plan:
     """Plan a film. The plan's `losses` are those of fitting the shots to it. Raises InvalidRequestError."""
+    film.check(family)
     planned: list[_PlannedShot] = []
     frames: list[ShotFrames] = []
     steps: list[Step] = []

@@ -17,7 +17,7 @@ from aiprod_components.calls.films import FilmCall
 from aiprod_components.errors import AiprodError, InvalidRequestError, shown
 from aiprod_components.families.base import Family
 from aiprod_components.media.footage import probe_footage
-from aiprod_components.pipelines import default_pipeline, fields_of
+from aiprod_components.pipelines import PIPELINES, default_pipeline, fields_of
 from aiprod_components.pipelines.request.field_errors import validated
 from aiprod_components.pipelines.request.film import MAX_SHOTS, PREVIOUS_FRAME, Film, Shot, about_shot, in_shot
 from aiprod_components.pipelines.request.storage import dump_with_uploads
@@ -25,11 +25,12 @@ from aiprod_components.pipelines.request.video_request import MAX_SEED
 from aiprod_components.stages import stages_of
 from aiprod_components.values import InputImage, VideoShape
 from deployments.service.parsing.body import MAX_MULTIPART_BYTES, Body, parse_text
+from deployments.service.parsing.defaults import set_in_other_words
 from deployments.service.parsing.job_options import JobFields
 from deployments.service.parsing.other_clients import translate
 from deployments.service.parsing.planned_request import PlannedRequest, plan_request, refuse_losses
 from deployments.service.parsing.shapes import SHAPE_FIELDS
-from deployments.service.parsing.uploads import AudioReference, FootageReference, Uploads, unwrap_media
+from deployments.service.parsing.uploads import MEDIA_NAMES, AudioReference, FootageReference, Uploads, unwrap_media
 
 if TYPE_CHECKING:
     from deployments.service.parsing.request_reader import RequestReader
@@ -38,14 +39,8 @@ SHOTS = "shots"
 VIDEO = "video"  # the field of a shot that is given. It is read as a body's `reference_video`, the field for videos
 AS_MEDIUM = "reference_video"
 SHOT_FILE = re.compile(r"shots\.(\d{1,3})\.(.+)")
-# A shot that has one field of a group takes none of that group from the film.
-ALTERNATIVES = (
-    {"seconds", "num_frames"},
-    {"size", *SHAPE_FIELDS},
-    {"input_reference", "image_strength", "first_frame_model", "continues"},
-    {"model", "pipeline"},
-    {"sigmas", "num_inference_steps"},
-)
+JOINTS = ("continues", "fade_seconds")  # the first shot takes no default for these
+NEUTRAL = {"draft": False, "output_format": "mp4"}  # the only values that a shot can have
 NOT_FOR_SHOTS = {
     SHOTS: "list all shots in the film",
     "draft": "ask for fewer steps or a smaller size instead",
@@ -57,6 +52,7 @@ NOT_FOR_SHOTS = {
 class FilmFields(JobFields):
     """The body of a film. Any field of a video that is not listed here is the default of each shot."""
 
+    prompt: str = Field(default="", description="The film's title, and the default of each shot.")
     model: str = Field(default="", description="The model that encodes the film, and the default of each shot.")
     seed: int = Field(default_factory=lambda: random.getrandbits(32), ge=0, le=MAX_SEED, description="The default of each shot.")
     sound: AudioReference | None = Field(default=None, description="Music, which is mixed with the audio of the shots.")
@@ -121,17 +117,24 @@ def split_film(body: Body, *, as_json: Callable[[Body], Body]) -> Body:
     files_by_shot = _files_by_shot(body, len(listed))
     default_files = {name: data for name, data in body.files.items() if name != "sound" and not SHOT_FILE.fullmatch(name)}
     shots: list[Body] = []
+    unused = (defaults.keys() | default_files.keys()) - {*own, *JOINTS}
     for index, (fields, files) in enumerate(zip(listed, files_by_shot, strict=True)):
         with in_shot(index):
             if not isinstance(fields, dict | None):
                 raise InvalidRequestError(f'must be an object such as {{"prompt": "a red ball"}}, got {shown(fields)}')
             sent = translate(Body(fields or {}, files, body.is_json))
-            shots.append(_shot_body(sent, Body(defaults, default_files), as_json))
+            inherited = {name: value for name, value in defaults.items() if index or name not in JOINTS}
+            shot, taken = _shot_body(sent, Body(inherited, default_files), as_json)
+            shots.append(shot)
+            unused -= taken
     if (size := sum(shot.count_bytes() for shot in shots)) > MAX_MULTIPART_BYTES:
         problem = f"the shots have {size} bytes of files, with each shared one counted for each shot; the limit is {MAX_MULTIPART_BYTES}"
         raise InvalidRequestError(problem, field=SHOTS, hint="use smaller files")
-    if all(map(_is_given, shots)) and (unused := (defaults.keys() | default_files.keys()) - own.keys()):
-        raise InvalidRequestError(f"{min(unused)} is for shots that a model makes, and the film has none; leave it out", field=min(unused))
+    # A setting that every shot overrides is no loss.
+    if lost := unused if all(map(_is_given, shots)) else unused & {*MEDIA_NAMES, *default_files}:
+        raise InvalidRequestError(f"{min(lost)} is a default for the shots, and none takes it; leave it out", field=min(lost))
+    if "sound_volume" in own and "sound" not in (*own, *body.files):
+        raise InvalidRequestError("sound_volume needs music; send sound too", field="sound_volume")
     music = {name: data for name, data in body.files.items() if name == "sound"}
     return replace(body, fields=unwrap_media(own), files=music, shots=tuple(shots))
 
@@ -146,25 +149,39 @@ def _files_by_shot(body: Body, count: int) -> list[dict[str, bytes]]:
     return files
 
 
-def _shot_body(sent: Body, defaults: Body, as_json: Callable[[Body], Body]) -> Body:
-    """Return a shot's whole body, with the film's defaults."""
+def _shot_body(sent: Body, defaults: Body, as_json: Callable[[Body], Body]) -> tuple[Body, set[str]]:
+    """Return a shot's whole body, and the names of the film's defaults that it has taken."""
     names = {*sent.fields, *sent.files}
     if VIDEO in names:
-        fields, files = (
-            {AS_MEDIUM if name == VIDEO else name: value for name, value in each.items()} for each in (sent.fields, sent.files)
-        )
-        muted = {name: value for name, value in defaults.fields.items() if name == "mute"}
-        return Body(unwrap_media(muted | fields), files, sent.is_json, sent_as={AS_MEDIUM: VIDEO})
+        return _given_body(sent, defaults), set()
     if not validated(ShotFields, _only(ShotFields, sent.fields)).continues:
         names.discard("continues")
-    replaced = names.union(*(group for group in ALTERNATIVES if group & names))
-    fields = {name: value for name, value in defaults.fields.items() if name not in replaced or name == "model"} | sent.fields
-    files = {name: data for name, data in defaults.files.items() if name not in replaced} | sent.files
+    replaced = names | set_in_other_words(names) | ({"pipeline"} if "model" in names else set())
+    inherited = {name: value for name, value in defaults.fields.items() if name not in replaced}
+    model, _, pipeline = str(inherited.get("model")).rpartition("/")
+    if "pipeline" in names and model and pipeline in PIPELINES:
+        inherited["model"] = model
+    files = {name: data for name, data in defaults.files.items() if name not in replaced}
+    fields = {name: value for name, value in (inherited | sent.fields).items() if not _is_neutral(name, value)}
     if refused := next((name for name in NOT_FOR_SHOTS if name in fields), None):
         raise InvalidRequestError(f"{refused} is not for a shot", field=refused, hint=NOT_FOR_SHOTS[refused])
     of_shot = _only(ShotFields, fields)
-    video = as_json(replace(sent, fields={name: value for name, value in fields.items() if name not in of_shot}, files=files))
-    return replace(video, fields=video.fields | of_shot)
+    video = as_json(replace(sent, fields={name: value for name, value in fields.items() if name not in of_shot}, files=files | sent.files))
+    return replace(video, fields=video.fields | of_shot), {*inherited, *files}
+
+
+def _is_neutral(name: str, value: Any) -> bool:
+    return name in NEUTRAL and parse_text(value, field=name) == NEUTRAL[name]
+
+
+def _given_body(sent: Body, defaults: Body) -> Body:
+    if AS_MEDIUM in (*sent.fields, *sent.files):
+        raise InvalidRequestError(f"{AS_MEDIUM} is not for a shot that has {VIDEO}; leave one of them out", field=AS_MEDIUM)
+    fields, files = ({AS_MEDIUM if name == VIDEO else name: value for name, value in each.items()} for each in (sent.fields, sent.files))
+    if isinstance(video := fields.get(AS_MEDIUM), dict) and video.keys() == {"id"}:  # as edits and extensions name a video
+        fields[AS_MEDIUM] = {"file_id": video["id"]}
+    inherited = {name: value for name, value in defaults.fields.items() if name in ("mute", "fade_seconds")}
+    return Body(unwrap_media(inherited | fields), files, sent.is_json, sent_as={AS_MEDIUM: VIDEO})
 
 
 def _only(model: type[BaseModel], fields: Mapping[str, Any]) -> dict[str, Any]:
@@ -207,8 +224,9 @@ def plan_film_body(body: Body, reader: "RequestReader") -> PlannedRequest:
             _check_joint(shots[-1], is_first=index == 0)
     shape = _finished_shape(generated[0]) if generated else _shape_of_given(shots[0])
     music = Uploads({"sound": options.sound}, body).read()
-    prompt = generated[0].request.prompt if generated else "given videos"
-    film = Film(prompt=prompt, **vars(shape), seed=options.seed, shots=tuple(shots), sound_volume=options.sound_volume, **music)
+    prompt = options.prompt or (generated[0].request.prompt if generated else "given videos")
+    own = {"prompt": prompt, "seed": options.seed, "shots": tuple(shots), "sound_volume": options.sound_volume}
+    film = validated(Film, own | vars(shape) | music)
     family = _film_family(options.model, generated, reader)
     planned = plan_request(film, family=family, families=reader.families, options=options, warnings=warnings)
     refuse_losses((loss for loss in planned.losses if not loss.startswith("shots.") or loss.field == SHOTS), allowed=options.allow_partial)
@@ -237,6 +255,8 @@ def _generated_shot(
     family = reader.family_of(body)
     if first is not None and first.family is family and body.fields.keys().isdisjoint(("size", *SHAPE_FIELDS)):
         body = replace(body, fields=body.fields | {"size": f"{first.request.video.width}x{first.request.video.height}"})
+    if first is not None and first.family is family and body.fields.keys().isdisjoint(("fps", AS_MEDIUM)) and AS_MEDIUM not in body.files:
+        body = replace(body, fields=body.fields | {"fps": first.request.frame_rate})
     if fields.continues and earlier:
         body = _continuing(body, family, shape=_shape_of_given(earlier[-1]) if first is None else _finished_shape(first))
     planned = reader.plan(body)

@@ -69,7 +69,7 @@ def plan_request(
         said += warn_of_truncation(request.prompt, field="prompt", family=families[request.first_frame_model])
     if isinstance(request, Prompted) and request.is_accelerated:
         said += warn_of_acceleration(plan, family)
-    if (warn := family.architecture.warnings) is not None:
+    if (warn := family.architecture.warnings) is not None and not isinstance(request, Film):
         said += warn.load()(family, request, plan)
     plan = with_stream_parts(plan) if options.stream else plan
     return PlannedRequest(

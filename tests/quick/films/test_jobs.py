@@ -9,7 +9,7 @@ from aiprod_client import Shot, VideoSettings
 from aiprod_client import routes as client_routes
 from aiprod_client.grpc_client import ask_for
 from aiprod_components.media.decode import decode_video
-from tests.support.bodies import footage, image_url, picture, sound, video_url
+from tests.support.bodies import body_for, footage, image_url, picture, sound, video_url
 from tests.support.commands import refused, run
 from tests.support.deployments.api.asking import eventually
 from tests.support.whole_server import SHORT, whole_server
@@ -117,7 +117,9 @@ def test_both_clients_and_the_command_send_the_same_film(server, tmp_path, monke
     ("text", "said"),
     [
         ("- prompt: a ball", "must have `shots`"),
-        ("shots: [{video: none.mp4}]", "none.mp4 cannot be read"),
+        ("shots: [{video: none.mp4}]", "none.mp4' cannot be read"),
+        ("shots: &a [*a]", "itself"),
+        ("{prompt: [a], shots: [{}]}", "must be a text"),
         ("shots: [a ball]", "an object"),
     ],
 )
@@ -143,6 +145,13 @@ BALL = {"prompt": "a ball"}
         ({"shots": [BALL | {"model": "sora"}]}, "shots.0.model", "miniature"),
         ({"shots": [BALL | {"webhook_url": "http://127.0.0.1/"}]}, "shots.0.webhook_url", "whole film"),
         ({"shots": [BALL | {"shots": [BALL]}]}, "shots.0.shots", "list all shots"),
+        ({"shots": [BALL], "sound_volume": 2}, "sound_volume", "send sound"),
+        (
+            {"shots": [{"video": video_url(SQUARE)}, BALL | {"continues": True}], "input_reference": image_url(picture())},
+            "input_reference",
+            "none takes",
+        ),
+        ({"shots": [{"video": video_url(SQUARE), "reference_video": video_url(SQUARE)}]}, "shots.0.reference_video", "leave one"),
         ({"shots": [BALL], "draft": True}, "shots.0.draft", "fewer steps"),
         ({"shots": [BALL, BALL | {"video": video_url(SQUARE)}]}, "shots.1.prompt", "leave one of them out"),
         ({"shots": [BALL, {"video": video_url(b"no video")}]}, "shots.1.video", "video"),
@@ -168,3 +177,45 @@ def test_a_batch_may_hold_films(server):
     file_id = server.client.upload_requests([("ad", DEFAULTS | {"shots": SHOTS[:2]})])
     (result,) = server.client.follow_batch(server.client.create_batch(file_id))
     assert result.video.num_frames == 9
+
+
+@pytest.mark.parametrize(
+    ("fields", "count"),
+    [
+        ({"continues": True, "shots": [BALL] * 3}, 13),
+        ({"fade_seconds": 0.125, "shots": [BALL, {"video": video_url(SQUARE)}]}, 7),
+        ({"draft": False, "shots": [BALL | {"output_format": "mp4"}]}, 5),
+        ({"shots": [BALL | {"fps": 24}, BALL]}, 10),
+        ({"model": "miniature/distilled", "pipeline": None, "shots": [BALL | {"pipeline": "ti2vid_one_stage"}]}, 5),
+    ],
+)
+def test_shots_take_the_defaults_that_suit_them(server, fields, count):
+    plan = server.http.post("/v1/plans", json=DEFAULTS | fields).json()
+    assert plan.get("num_frames") == count, plan
+
+
+def test_a_shot_may_be_a_silent_file_that_was_a_video_of_its_own_before(server):
+    flow = body_for("optical_flow", seed=1)
+    content(server, server.make(flow))
+    server.runs.clear()
+    video = server.make({"shots": [flow]})
+    assert (video["status"], {step["attempt"] for step in video["stages"]}) == ("completed", {1})
+    assert server.runs.count("shot_0_segment") == 1
+
+
+def test_a_films_file_has_keyframes_by_path_and_gives_way_to_options(tmp_path):
+    (tmp_path / "key.png").write_bytes(picture(64, 64))
+    (tmp_path / "film.yaml").write_text("{aspect_ratio: '16:9', shots: [{prompt: a ball, keyframes: [{frame: 8, file: key.png}]}]}")
+    assert json.loads(run("plan", "--film", str(tmp_path / "film.yaml"), "--size", "64x64", "--json").stdout)["size"] == "64x64"
+
+
+@pytest.mark.parametrize("is_line", [True, False])
+def test_the_batch_command_makes_films_with_the_files_of_their_shots(server, tmp_path, is_line):
+    (tmp_path / "end.mp4").write_bytes(SQUARE)
+    body = SHORT | {"shots": [BALL, {"video": "end.mp4"}]}
+    (tmp_path / "ads.jsonl").write_text(
+        "".join(json.dumps({"custom_id": name, **({"body": body} if is_line else body)}) + "\n" for name in "ab")
+    )
+    made = run("batch", str(tmp_path / "ads.jsonl"), "-o", str(tmp_path / "ads"), server=server.server.url)
+    assert made.exit_code == 0, made.output
+    assert len(decode_video((tmp_path / "ads/a.mp4").read_bytes())) == 9

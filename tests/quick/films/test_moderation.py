@@ -11,4 +11,4 @@ def test_moderation_sees_all_prompts_uploads_and_even_the_shortest_shot(tmp_path
         assert server.make(SHORT | {"shots": shots})["status"] == "completed"
     assert [item for item in moderator.items if isinstance(item, str)] == ["a red ball", "a yellow square"]
     assert {image.size for image in moderator.pictures} == {(64, 64), (32, 32)}
-    assert sum(image.size == (32, 32) for image in moderator.pictures) == 11
+    assert sum(image.size == (32, 32) for image in moderator.pictures) == 4  # each shot's first frame, and the film's last
