@@ -80,7 +80,7 @@ class LoraFile:
     fault: str | None  # why the LoRA cannot be used, or None
     # "distilled" or "in-context" if the file's name suggests that kind of LoRA, and no field says which stages it is for.
     # Stage 2 does not apply such a LoRA.
-    taken_for: str | None = None
+    kind_by_name: str | None = None
     camera: str | None = None  # the camera move that it makes
     phrases: tuple[str, ...] = ()  # prompt phrases that ask for that move
     needs: tuple[str, ...] = ()  # the LoRAs that it was trained together with
@@ -144,13 +144,13 @@ def describe_lora(file: Path, *, family: str, weights: Mapping[str, Shapes], rea
         fault = _redact_path(error, file)
         changing = fault if isinstance(error, FileChangingError) else None
     is_placed = not metadata.keys().isdisjoint(("component", "refines", "control"))
-    taken_for = None if is_placed else stage_1_kind(file)
-    wished = _wished_stages(metadata) if taken_for is None else LORA_STAGES[:1]
+    kind_by_name = None if is_placed else stage_1_kind(file)
+    wished = _wished_stages(metadata) if kind_by_name is None else LORA_STAGES[:1]
     misfits = {stage: find_shape_mismatch(layout.shapes, weights[stage]) for stage in wished if stage in weights}
     stages = tuple(stage for stage, reason in misfits.items() if reason is None)
     fault = fault or (None if stages else next(iter(misfits.values())))
     downscale = int(_downscale(metadata)) if fault is None else 1
-    lora = LoraFile(file.stem, file, stages or wished, metadata.get("control"), downscale, fault, taken_for)
+    lora = LoraFile(file.stem, file, stages or wished, metadata.get("control"), downscale, fault, kind_by_name)
     noise = _stated_noise(metadata, layout)
     camera = metadata.get("camera", move_in_name(file.stem))
     if camera in CAMERA_MOVES and lora.control is None:

@@ -90,7 +90,7 @@ class LoraLookup:
             listed[id(self)] = self, free | given | versions
         return listed[id(self)][1]
 
-    def other_lora(self, name: str) -> str:
+    def trained_version_hint(self, name: str) -> str:
         """Return a hint at the version name of a trained LoRA whose plain name is taken, or an empty string."""
         other = next((version for version in self.loras if version.rpartition("@")[0] == name), None)
         return "" if other is None else f"; the one that was trained here is {other!r}"
@@ -150,7 +150,7 @@ class LoraLookup:
         if name not in loras and (version := version_named(name, self.name, *self.lora_keys)) is not None:
             loras = {name: self._describe_lora(version)}
         if name not in loras and self.lora_run is not None and name in (self.lora_run.name, *self.lora_run.halves):
-            way_out = f"name the folder of a finished run, or of one step in its checkpoints{self.other_lora(name)}"
+            way_out = f"name the folder of a finished run, or of one step in its checkpoints{self.trained_version_hint(name)}"
             raise InvalidRequestError(f"lora {name!r} is not in {self.lora_folder}; {way_out}", field="loras")
         if name not in loras:
             message = f"lora {name!r} is unknown to {self.name}; there is {', '.join(loras) or 'none'}"

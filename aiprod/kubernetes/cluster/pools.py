@@ -17,15 +17,16 @@ def resize_pools(server: ApiServer, service: Service) -> Iterator[str]:
     During an upgrade, only the new ("pending") cluster is resized.
     """
     wanted = {pool.name: pool for pool in service.pools}
-    for cluster in filter(None, [service.pending or service.active]):  # one cluster, or none if the service has none yet
-        for index, pool in enumerate(cluster.pools):
-            wanted_pool = wanted.get(pool.name, pool)
-            subject = f"raycluster.ray.io/{cluster.name} pool {pool.name}"
-            if (wanted_pool.minimum, wanted_pool.maximum) != (pool.minimum, pool.maximum):
-                _resize(server, cluster, namespace=service.namespace, index=index, minimum=wanted_pool.minimum, maximum=wanted_pool.maximum)
-                yield f"{subject}: min {pool.minimum} -> {wanted_pool.minimum}, max {pool.maximum} -> {wanted_pool.maximum}"
-            if wanted_pool.tolerations != pool.tolerations:
-                yield f"{subject} keeps its tolerations: changed ones reach only a new cluster, which any other change of the pods starts"
+    if (cluster := service.pending or service.active) is None:
+        return
+    for index, pool in enumerate(cluster.pools):
+        wanted_pool = wanted.get(pool.name, pool)
+        subject = f"raycluster.ray.io/{cluster.name} pool {pool.name}"
+        if (wanted_pool.minimum, wanted_pool.maximum) != (pool.minimum, pool.maximum):
+            _resize(server, cluster, namespace=service.namespace, index=index, minimum=wanted_pool.minimum, maximum=wanted_pool.maximum)
+            yield f"{subject}: min {pool.minimum} -> {wanted_pool.minimum}, max {pool.maximum} -> {wanted_pool.maximum}"
+        if wanted_pool.tolerations != pool.tolerations:
+            yield f"{subject} keeps its tolerations: changed ones reach only a new cluster, which any other change of the pods starts"
 
 
 def _resize(server: ApiServer, cluster: Cluster, *, namespace: str, index: int, minimum: int, maximum: int) -> None:

@@ -132,7 +132,8 @@ def distilled_stage1(request: Chunked, family: Family, *, condition: Conditioner
         )
     if DISTILLED in [lora.name for lora in request.loras]:
         raise InvalidRequestError(
-            f"loras names {DISTILLED!r}, which this pipeline adds itself; leave it out{family.other_lora(DISTILLED)}", field="loras"
+            f"loras names {DISTILLED!r}, which this pipeline adds itself; leave it out{family.trained_version_hint(DISTILLED)}",
+            field="loras",
         )
     own = () if family.is_distilled else (family.lora(DISTILLED).use(),)
     sigmas = family.sampling.distilled_sigmas

@@ -15,16 +15,16 @@ def warn_of_loras(names: Sequence[str], family: Family, *, has_stage_2: bool) ->
     for name, lora in loras.items():
         # A LoRA that the server was started with hides a LoRA of the same name that was trained on the server.
         # If a LoRA is hidden, `hint` reads like "; the one that was trained here is 'NAME@VERSION'". Otherwise it is empty.
-        if hint := family.other_lora(name):
+        if hint := family.trained_version_hint(name):
             yield f"lora {name!r} is the one that {family.name} was started with{hint}"
         if warning := family.warn_of_lora(lora):
             yield warning
         yield from warn_of_skipped_layers(lora, field="loras")
-        # Stage 2 does not apply distilled or in-context LoRAs. `taken_for` is "distilled" or "in-context" if that
+        # Stage 2 does not apply distilled or in-context LoRAs. `kind_by_name` is "distilled" or "in-context" if that
         # kind was only guessed from the file's name. The family's own LoRA for few-step sampling needs no warning.
-        if has_stage_2 and lora.taken_for is not None and name != DISTILLED:
+        if has_stage_2 and lora.kind_by_name is not None and name != DISTILLED:
             yield (
-                f"lora {name!r} is left out of the refiner, because its name says that it is {lora.taken_for}; "
+                f"lora {name!r} is left out of the refiner, because its name says that it is {lora.kind_by_name}; "
                 f'to decide that yourself, write "refines": true or false into {lora.path.stem}.json'
             )
     if family.has_two_transformers:

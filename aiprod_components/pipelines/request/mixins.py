@@ -165,7 +165,7 @@ class WithLoras(VideoRequest, frozen=True):
             if file.control is not None:
                 raise InvalidRequestError(
                     f"lora {name!r} follows a reference video; say control={name!r} with a reference_video instead"
-                    f"{family.other_lora(name)}",
+                    f"{family.trained_version_hint(name)}",
                     field="loras",
                 )
             if "denoiser" not in file.stages and not self.has_stage_2:
