@@ -31,7 +31,7 @@ SHOT = {"pipeline": "ti2vid_one_stage", "size": "1280x704", "num_frames": 121}
 SECONDS = {"denoiser": 20.0, "vae_decoder": 2.0}  # for one shot
 FINISHING_SECONDS = {"denoiser": 1.0, "vae_decoder": 0.1, "interpolator": 0.5, "upscaler": 0.8}
 VIDEOS_PER_RUN = 8
-ROLES = ("vae_decoder", "ingress", "dispatcher")  # whose memory is measured
+ROLES: tuple[str, ...] = ("vae_decoder", "ingress", "dispatcher")  # whose memory is measured
 _seeds = count()
 
 

@@ -10,6 +10,7 @@ import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
+from typing import cast
 
 from aiprod_client.responses import video_of
 from aiprod_client.settings import FILE_LISTS, FILES, Shot, VideoSettings, as_list
@@ -148,7 +149,7 @@ def _media_of(settings: VideoSettings) -> dict[str, Iterable[object]]:
     single = {name: [getattr(settings, name)] for name in FILES}
     lists = {name: _items_of(settings, name) for name in FILE_LISTS}
     for index, shot in enumerate(_items_of(settings, "shots")):
-        if not isinstance(shot, Shot) or not isinstance(shot.settings, VideoSettings):
+        if not isinstance(shot, Shot) or not isinstance(cast(object, shot.settings), VideoSettings):
             raise InvalidRequestError.about(f"shots.{index}", f"must be a Shot with VideoSettings, got {shown(shot)}")
         own = {"video": [shot.video], **_media_of(shot.settings)}
         single |= {f"shots.{index}.{name}": list(media) for name, media in own.items()}

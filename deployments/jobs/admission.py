@@ -119,8 +119,9 @@ def admit(connection: Connection, job: NewJob, *, limits: QueueArgs, capacity: Q
     _spend(connection, job, hour=_hour(created_at))
     rank = created_at - job.priority * limits.seconds_per_priority
     values = vars(job) | INITIAL_VALUES | {"created_at": created_at, "not_before": NEVER if job.awaited else created_at, "rank": rank}
-    if awaited := values.pop("awaited"):
-        connection.execute(insert(awaited_videos), [{"job": job.id, **each._asdict()} for each in awaited])
+    del values["awaited"]
+    if job.awaited:
+        connection.execute(insert(awaited_videos), [{"job": job.id, **each._asdict()} for each in job.awaited])
     return Job(*connection.execute(ADD_JOB, values).one()), False
 
 

@@ -6,6 +6,7 @@ from itertools import islice
 import av
 import numpy as np
 import torch
+from av.filter import Graph
 from jaxtyping import UInt8
 
 from aiprod_components.devices.detection import CPU
@@ -39,7 +40,7 @@ def interpolate(frames: Frames, *, rate: float = 16, to_rate: float = 32, estima
 
 def minterpolate(frames: Frames) -> Frames:
     """Double the frame rate with FFmpeg's filter, in its best mode."""
-    graph = av.filter.Graph()
+    graph = Graph()
     source = graph.add("buffer", f"video_size={frames.shape[2]}x{frames.shape[1]}:pix_fmt=yuv444p:time_base=1/10:frame_rate=10")
     doubling = graph.add("minterpolate", "fps=20:mi_mode=mci:mc_mode=aobmc:vsbmc=1:scd=none")
     graph.link_nodes(source, doubling, graph.add("buffersink")).configure()
