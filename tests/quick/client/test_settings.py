@@ -18,7 +18,9 @@ from tests.support.bodies import picture
 
 
 def test_the_server_knows_every_setting() -> None:
-    values = {field.name: b"" if field.name in FILES else field.name for field in fields(VideoSettings) if field.name != "more"}
+    values = {
+        field.name: b"" if field.name in FILES else field.name for field in fields(VideoSettings) if field.name not in ("more", "shots")
+    }
     lists = {name: [b""] for name in FILE_LISTS}
     body = VideoSettings(**{**values, "keyframes": (Keyframe(b"", 1),), "loras": {"canny": 1.0}, **lists}).body("a red ball")
     of_pipelines = {RENAMED.get(name, PART_OF.get(name, name)) for pipeline in PIPELINES for name in fields_of(pipeline)}
@@ -26,7 +28,9 @@ def test_the_server_knows_every_setting() -> None:
 
 
 def test_every_setting_has_an_option() -> None:
-    assert {FLAGS[name] for name in OPTIONS} == {FLAGS[field.name] for field in fields(VideoSettings)}
+    assert {FLAGS[name] for name in OPTIONS} == {
+        FLAGS[field.name] for field in fields(VideoSettings) if field.name != "shots"
+    }  # those come by --film
 
 
 def test_a_file_may_be_given_by_its_path(tmp_path: Path) -> None:

@@ -43,6 +43,7 @@ from aiprod_components.calls import (
     Sampling,
     Upsample,
 )
+from aiprod_components.calls.decoding import Splice
 from aiprod_components.calls.images import EncodeImages, EncodePromptWithImages, Images
 from aiprod_components.calls.partial_guidance import PartialGuidance
 from aiprod_components.calls.preserved import PreservedAudio, PreservedFrames
@@ -65,6 +66,7 @@ GIVEN: dict[str, Any] = {
 SCHEDULE = calls.Schedule(5.0, "euler", (1.0, 0.0), 0.9, 3.0, PartialGuidance((0.2, 0.8), 0.5, (2, 1)), SKIPS)
 KEPT = (PreservedFrames(Footage(b"clip"), ((0, 5),), InputImage(b"mask")), PreservedAudio(Footage(b"clip"), ((0.0, 0.5),)))
 DECODED = ((Ref("tail"), Ref("picture")), VIDEO, 9, "mp4", Ref("tail"), Ref("picture"), (Ref("tail"),), 0.5, (Ref("prompt"),), 9)
+SPLICES = (Splice(9, 1, 8, Ref("tail")),)
 IMAGES = Images(
     VIDEO, InputImage(b"picture"), InputImage(b"last"), (InputImage(b"thing"),), (Footage(b"footage"),), (InputAudio(b"sound"),)
 )
@@ -94,10 +96,10 @@ SAMPLES: tuple[Call[Any], ...] = (
     calls.Pause(Denoise(Ref("prompt"), VIDEO, SAMPLING, **GIVEN), 2),
     Upsample(Ref("tail"), VIDEO, "upsampler"),
     Refine(Ref("prompt"), Ref("tail"), VIDEO, SAMPLING, **GIVEN),
-    DecodeAudio((Ref("tail"), Ref("picture")), VIDEO, (0, 9)),
+    DecodeAudio((Ref("tail"), Ref("picture")), VIDEO, (0, 9), SPLICES),
     DecodeAudioFile(Ref("tail"), VIDEO, "wav"),
-    DecodeVideo(*DECODED, *KEPT),
-    calls.DecodeTiny(*DECODED, *KEPT),
+    DecodeVideo(*DECODED, *KEPT, SPLICES),
+    calls.DecodeTiny(*DECODED, *KEPT, SPLICES),
     calls.DecodeClip(Ref("tail"), VIDEO, 9, 5),
     calls.EncodeDecodedTail(Ref("tail"), VIDEO),
     DenoiseAgain(Ref("prompt"), VIDEO, SAMPLING, **GIVEN, best=Ref("tail"), enough=0.5),

@@ -147,7 +147,7 @@ def test_a_request_with_every_field_comes_back_as_it_was(pipeline: str):
 
 @pytest.mark.parametrize("pipeline", PIPELINES)
 def test_every_field_of_a_pipeline_is_among_those(pipeline: str):
-    unsaid = UNSAID | {"retake": {"image"}, "native": {"sigmas"}}.get(pipeline, set())
+    unsaid = UNSAID | {"retake": {"image"}, "native": {"sigmas", "extends", "next_prompts"}}.get(pipeline, set())
     assert fields_of(pipeline, family_of(pipeline)).keys() - FULL[pipeline].keys() <= unsaid
 
 

@@ -35,6 +35,7 @@ def test_a_video_says_all_that_http_says_of_it(client: GrpcClient, api: Api) -> 
     video_id = finished(client, ask_for("a red ball", VideoSettings(size="128x64", num_frames=17, seed=2**63 - 1)))
     said = MessageToDict(client.get(video_id), preserving_proto_field_name=True, always_print_fields_with_no_presence=True)
     shown = {name: value for name, value in api.client().get(f"/v1/videos/{video_id}").json().items() if value is not None}
+    assert (said.pop("input_video_ids"), said.pop("waiting_for")) == ([], [])  # HTTP leaves these out if they are empty
     assert said.keys() == shown.keys() - {"object"}
     assert [line["step"] for line in said["stages"]] == [line["step"] for line in shown["stages"]]
     whole = {name for name, value in shown.items() if type(value) is int and name != "progress"}  # 64 bits are texts in JSON

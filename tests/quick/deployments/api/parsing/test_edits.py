@@ -94,7 +94,13 @@ def test_a_mask_that_selects_nothing_is_refused():
     assert_needs_allowing("selects nothing", clip(), **MASKED | {"mask": image_url(as_file(Image.new("L", (64, 64))))})
 
 
-@pytest.mark.parametrize("fields", [RETAKE, MASKED, {"model": "vace"}, {}], ids=["retake", "a mask", "following", "a control"])
+@pytest.mark.parametrize("fields", [MASKED, {"model": "vace"}], ids=["a mask", "following"])
+def test_vace_follows_a_long_clip_to_its_end(fields):
+    assert planned(clip(249), **fields).request.num_frames == 249
+    assert not losses(planned(clip(249), **fields, seconds=1))
+
+
+@pytest.mark.parametrize("fields", [RETAKE, {}], ids=["retake", "a control"])
 def test_a_clip_is_used_whole_unless_a_length_says_otherwise(fields):
     assert planned(clip(49), **fields).request.num_frames == 49
     assert_needs_allowing("only the first", too_long := clip(250), **fields)

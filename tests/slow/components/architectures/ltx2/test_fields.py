@@ -205,6 +205,7 @@ def go_together(case, fields):
         or (case.get("modality_guidance_scale") == 1 and "modality_direction" in case)
         or ("draft" in case and case.keys() & {"best_of", "quality_threshold"})
         or (case.get("control_strength") == 0 and "control_scale" in case)
+        or (case.get("output_format") == "npy" and pipeline == "text_to_audio")
         or {"tracks", "flow"} <= case.keys()
         or {"from_seconds", "input_reference"} <= case.keys()
         or {"scheduler", "sigmas"} <= case.keys()
