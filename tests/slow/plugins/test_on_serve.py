@@ -176,15 +176,13 @@ def test_a_stage_that_hangs_fails_its_own_job_by_its_name(served):
 
 def test_a_film_of_two_models_outlives_a_killed_replica_and_keeps_its_finished_shot(served):
     wan = {"model": "wan", "prompt": "a fox", "size": "64x64", "num_frames": 5, "num_inference_steps": 2}
-    shots = [SHORT | {"enlarge": 2, "seed": 71}, wan, SHORT | {"seed": 72, "act": "wait", "fade_seconds": 0.125}]
-    video_id = served.ask({"seed": 1, "shots": shots})
+    first = SHORT | {"enlarge": 2, "seed": 71, "guider": "counted"}
+    video_id = served.ask(
+        {"seed": 1, "shots": [first, SHORT | {"seed": 72, "act": "wait", "continues": True}, wan | {"fade_seconds": 0.125}]}
+    )
     waiting = served.mark("72.*")
-    deadline = time.monotonic() + 100
-    while "shot_0_segment" not in [receipt["step"] for receipt in served.http.get(f"/v1/videos/{video_id}").json()["stages"]]:
-        assert time.monotonic() < deadline
-        time.sleep(0.1)
+    steps = (served.marks / "sampler steps").read_text()
     os.kill(int(waiting.suffix[1:]), signal.SIGKILL)
     (served.marks / "go72").touch()
-    video = served.ended(video_id)
-    assert served.frames(video).shape == (13, 64, 64, 3)
-    assert [receipt["step"] for receipt in video["stages"] if not receipt["cache_hit"]].count("shot_0_segment") == 1
+    assert served.frames(served.ended(video_id)).shape == (12, 64, 64, 3)
+    assert (served.marks / "sampler steps").read_text() == steps

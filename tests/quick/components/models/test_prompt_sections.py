@@ -18,7 +18,7 @@ SCENE = "integrated_multimodal_description: [Shot 1] A red fox runs over snow."
         ),
         ("Scene: a draft</think>\nScene: A red fox runs over snow.", SCENE),
         ("A red fox runs over snow.", SCENE),
-        (f"Scene: A red fox runs over snow.\nMusic: {H3.sections[2].request}", SCENE),
+        (f"Scene: A red fox runs over snow.\nMusic: {H3.sections[2].instruction}", SCENE),
         ("Sounds: Snow crunches.", ""),
         ("I cannot help with that.", ""),
     ],

@@ -19,6 +19,7 @@ def test_a_new_job_is_stored_as_it_was_asked_for(store):
     job, _ = store.create(asked)
     told = dataclasses.asdict(asked)
     del told["work"]  # which only those read who tell what live jobs want
+    del told["awaited"]  # which has a table of its own
     assert {name: getattr(job, name) for name in told} == told
     assert (job.status, job.attempt, job.owner, job.progress, job.receipts, job.error, job.output) == (QUEUED, 0, None, {}, [], None, None)
     assert abs(job.created_at - time.time()) < 5

@@ -114,7 +114,7 @@ def make_world(tmp_path, monkeypatch, database):
         monkeypatch.setattr(module, "POLL_SECONDS", 0.05)
     for name in ("BATCH_PAUSE", "MAX_BATCH_PAUSE"):
         monkeypatch.setattr(pauses, name, 0.05)
-    monkeypatch.setattr(known_stages, "_spare", lambda place, survey: 100)  # or a video that waits would hold up the others
+    monkeypatch.setattr(known_stages, "_max_batch_calls", lambda place, survey: 100)  # or a video that waits would hold up the others
     add_empty_database(tmp_path / "data")
     worlds = []
 

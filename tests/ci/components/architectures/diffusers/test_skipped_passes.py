@@ -51,7 +51,7 @@ def test_a_skipped_pass_adds_the_last_residual_and_computes_no_block(name, serve
     denoiser, build, blocks = served.stages["denoiser"], served.family.transformer_layout, blocks_of(served)
     exact, fast = draft_of(served, steps=5), draft_of(served, **FAST)
     patterns = PATTERNS[: 1 if build.batches_guidance else exact.passes]
-    with replacing_results(blocks[0], blocks[-1], patterns, streams={build.stream: "hidden_states"}, text_first=build.text_first):
+    with replacing_results(blocks[0], blocks[-1], patterns, streams={build.video_index: "hidden_states"}, text_first=build.text_first):
         expected = drawn(denoiser, exact)
     computed = []
     with blocks[0].register_forward_hook(lambda *_: computed.append(exact.passes if build.batches_guidance else 1)):
