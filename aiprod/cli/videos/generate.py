@@ -82,7 +82,7 @@ def generate(
     check_media_output(output, as_json=as_json)
     if output is not None:
         settings = with_format_of_path(settings, output)
-    prompt, settings = _with_film(prompt, settings, film)
+    prompt, settings = _with_film(prompt, settings, film, output=None if is_stdout(output) else output)
     settings = with_image_defaults(settings)
     # The option that forces the video to be made in this process, if any.
     local_option = exits.first_given_option({"--local": local, "--weights": weights, "--arg": arg, "--plugin": plugin})
@@ -186,14 +186,14 @@ def models(
             out.print(loras)
 
 
-def _with_film(prompt: str, settings: VideoSettings, file: Path | None) -> tuple[str, VideoSettings]:
+def _with_film(prompt: str, settings: VideoSettings, file: Path | None, *, output: Path | None = None) -> tuple[str, VideoSettings]:
     if file is None:
         if not prompt:
             raise InvalidRequestError("prompt is required; give one, or a film as --film FILE", field="prompt")
         return prompt, settings
     from aiprod.cli.videos.film_file import with_film  # imports the server's parser
 
-    return with_film(prompt, settings, file)
+    return with_film(prompt, settings, file, output=output)
 
 
 def _for_user(settings: VideoSettings, user: str, *, server: str | None) -> VideoSettings:

@@ -219,3 +219,10 @@ def test_the_batch_command_makes_films_with_the_files_of_their_shots(server, tmp
     made = run("batch", str(tmp_path / "ads.jsonl"), "-o", str(tmp_path / "ads"), server=server.server.url)
     assert made.exit_code == 0, made.output
     assert len(decode_video((tmp_path / "ads/a.mp4").read_bytes())) == 9
+
+
+def test_the_command_does_not_write_a_film_over_one_of_its_shots(tmp_path):
+    (tmp_path / "end.mp4").write_bytes(SQUARE)
+    (tmp_path / "film.yaml").write_text("shots: [{video: end.mp4}]")
+    refused(run("generate", "--film", str(tmp_path / "film.yaml"), "--local", "-o", str(tmp_path / "end.mp4")), code=2)
+    assert (tmp_path / "end.mp4").read_bytes() == SQUARE
