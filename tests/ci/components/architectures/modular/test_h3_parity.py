@@ -103,9 +103,8 @@ def test_a_client_finishes_a_draft_and_gets_the_video_with_audio(served, origina
     assert video["frames_sha256"] == frames_digest(run_original(original, **inputs)) and replicas.sampler_steps() == STEPS
     file = probe_footage(Footage(server.client.get(f"/v1/videos/{video['id']}/content").content))
     assert file.sound_channels == 2 and file.sound_seconds == pytest.approx(124 / 24, abs=0.1)
-    assert (
-        server.client.post("/v1/videos/extensions", json={"video": {"id": video["id"]}, "prompt": "on", "seconds": "4"}).status_code == 400
-    )
+    longer = server.post("/extensions", {"video": {"id": video["id"]}, "prompt": "on", "seconds": "4"})
+    assert longer["num_frames"] == 124 + 6 * 17
     assert server.client.get("/v1/models").json()["data"][0]["grid"]["time"] == 17
 
 

@@ -35,7 +35,7 @@ def test_seconds_become_whole_clips(seconds, frames, served):
     ("workflow", "field", "value"),
     [
         ("fl2va", "fps", 16),
-        ("fl2va", "num_frames", 400),
+        ("fl2va", "num_frames", 4000),
         ("fl2va", "guidance_scale", 4.0),
         ("fl2va", "sampler", "euler"),
         ("fl2va", "reference_images", [PICTURE]),
