@@ -1,6 +1,6 @@
 """Stand-ins for `films.py`: stages that wait instead of computing, and pass on real frames.
 
-The folder that `AIPROD_SIMULATED` names has each stage's seconds, and the times at which the denoiser has worked.
+The folder that `SIMULATED_STAGES` names has each stage's seconds, and the times at which the denoiser has worked.
 """
 
 import json
@@ -50,7 +50,7 @@ def take_denoising(folder: Path) -> tuple[float, float]:
 
 
 def _wait(stage: str, *, fraction: float = 1.0) -> None:
-    folder = Path(os.environ["AIPROD_SIMULATED"])
+    folder = Path(os.environ["SIMULATED_STAGES"])
     began = time.time()
     time.sleep(fraction * json.loads((folder / SECONDS_FILE).read_text()).get(stage, 0.01))
     if stage == "denoiser":

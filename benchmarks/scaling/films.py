@@ -115,7 +115,7 @@ def main() -> None:
         sys.path.append(scratch)
         os.environ |= {
             "AIPROD_ARCHITECTURE": RECORD,
-            "AIPROD_SIMULATED": scratch,
+            "SIMULATED_STAGES": scratch,
             "PYTHONPATH": os.pathsep.join([scratch, str(Path.cwd())]),
         }
         set_seconds(folder, dict.fromkeys(SECONDS, 1.0))

@@ -9,7 +9,7 @@ import re
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Literal
+from typing import Any, Literal, Protocol
 
 from pydantic import BaseModel, ConfigDict, Field
 
@@ -32,9 +32,6 @@ from deployments.service.parsing.planned_request import PlannedRequest, plan_req
 from deployments.service.parsing.shapes import SHAPE_FIELDS
 from deployments.service.parsing.uploads import MEDIA_NAMES, AudioReference, FootageReference, Uploads, unwrap_media
 
-if TYPE_CHECKING:
-    from deployments.service.parsing.request_reader import RequestReader
-
 SHOTS = "shots"
 VIDEO = "video"  # the field of a shot that is given. It is read as a body's `reference_video`, the field for videos
 AS_MEDIUM = "reference_video"
@@ -47,6 +44,18 @@ NOT_FOR_SHOTS = {
     "output_format": "a film is an mp4",
     **dict.fromkeys(JobFields.model_fields, "set it beside shots, for the whole film"),
 }
+
+
+class VideoReader(Protocol):
+    """Reads the body of one video: the `RequestReader`, whose module imports this one."""
+
+    families: Mapping[str, Family]
+
+    def find_family(self, model: str) -> Family: ...
+
+    def family_of(self, body: Body) -> Family: ...
+
+    def plan(self, body: Body) -> PlannedRequest: ...
 
 
 class FilmFields(JobFields):
@@ -205,7 +214,7 @@ def errors_of_shot(index: int, shot: Body) -> Iterator[None]:
             raise
 
 
-def plan_film_body(body: Body, reader: "RequestReader") -> PlannedRequest:
+def plan_film_body(body: Body, reader: VideoReader) -> PlannedRequest:
     """Validate and plan what `split_film` returned, once its media are fetched. Raises InvalidRequestError."""
     options = validated(FilmFields, body.fields)
     shots: list[Shot] = []
@@ -246,9 +255,7 @@ def _given_shot(body: Body) -> Shot:
     return Shot(video=media[AS_MEDIUM].footage, **fields.model_dump(exclude={AS_MEDIUM}))
 
 
-def _generated_shot(
-    body: Body, reader: "RequestReader", *, earlier: list[Shot], first: PlannedRequest | None
-) -> tuple[Shot, PlannedRequest]:
+def _generated_shot(body: Body, reader: VideoReader, *, earlier: list[Shot], first: PlannedRequest | None) -> tuple[Shot, PlannedRequest]:
     """Read a shot that a model makes. `first` is the film's first such shot."""
     fields = validated(ShotFields, _only(ShotFields, body.fields))
     body = replace(body, fields={name: value for name, value in body.fields.items() if name not in ShotFields.model_fields})
@@ -298,7 +305,7 @@ def _with_even_sides(shape: VideoShape) -> VideoShape:
     return replace(shape, height=max(shape.height // 2 * 2, 2), width=max(shape.width // 2 * 2, 2))
 
 
-def _film_family(model: str, generated: list[PlannedRequest], reader: "RequestReader") -> Family:
+def _film_family(model: str, generated: list[PlannedRequest], reader: VideoReader) -> Family:
     """Return the model whose decoder encodes the film: the named one, or else that of a shot. One on another server has none."""
     named = [reader.find_family(model)] if model else []
     of_shots = sorted((each.family for each in generated), key=lambda family: family.watermark is None)

@@ -19,7 +19,7 @@ SOURCES = (
     "loadtests",
 )
 VARIABLE = re.compile(r"\bAIPROD_[A-Z_]+")
-NOT_VARIABLES = {"AIPROD_LORAS"}  # a type of ComfyUI's sockets
+NOT_VARIABLES = {"AIPROD_LORAS", "AIPROD_SHOTS"}  # types of ComfyUI's sockets
 
 
 @pytest.mark.parametrize("page", generate.PAGES)

@@ -15,6 +15,8 @@ from aiprod.training.miniature.recipe_files import read_recipe
 from deployments.config.defaults import DISPATCHER, SHARED, SHARED_BUILDER
 from deployments.config.policies import policy_errors
 from deployments.config.settings import ApiArgs, DispatcherConfig, FamilyArgs, SharedArgs, SharedConfig, StageConfig
+from deployments.service.parsing.films import ShotFields, film_schema
+from deployments.service.parsing.uploads import MEDIA_NAMES
 
 CLI = typer.main.get_command(app)
 
@@ -37,6 +39,9 @@ def check_yaml(code, tmp_path):
             (check_application if entry.keys() & {"args", "import_path", "deployments"} else check_deployment)(entry)
     elif "component" in snippet:
         read_recipe(file)
+    elif "shots" in snippet:  # tests/quick/films/test_manual.py makes it with its files
+        known = {*film_schema()["properties"], *ShotFields.model_fields, *MEDIA_NAMES, "size", "video"}
+        assert {*snippet, *(name for shot in snippet["shots"] for name in shot)} <= known
     elif "pools" in snippet:
         Pools.model_validate(snippet)
     elif "scrape_configs" in snippet:

@@ -76,7 +76,7 @@ def test_a_batch_takes_neither_slots_nor_the_queues_limits_from_other_jobs(make_
 
 
 def test_batch_jobs_take_only_their_share_of_a_stage_and_tenants_take_turns(make_world, monkeypatch):
-    monkeypatch.setattr(known_stages, "_spare", lambda place, survey: 2)
+    monkeypatch.setattr(known_stages, "_max_batch_calls", lambda place, survey: 2)
     world = make_world(keys=True)
     for tenant in ("ada", "eve"):
         world.send([line(str(number), f"wait {number}") for number in range(20)], world.client_of(world.api.key(tenant)))
