@@ -1,18 +1,22 @@
 """Define the pipeline `native`, which runs a model as its own diffusers pipeline would.
 
 It generates a video or an image in one stage, with the model's own schedule and guidance.
-This module has its fields and their checks. `features/native_chunks.py` records its steps.
+`Native` has its fields and their checks, and `NativeRecorder` records its steps.
 """
 
 import math
 from collections.abc import Collection, Iterator, Mapping
+from dataclasses import replace
 from itertools import pairwise
-from typing import Annotated, ClassVar, Literal, Self
+from typing import Annotated, Any, ClassVar, Literal, Self
 
 from pydantic import Field
 
-from aiprod_components.calls.images import Images
-from aiprod_components.calls.partial_guidance import ALL_NOISE_LEVELS
+from aiprod_components.calls import DecodeAudio, DecodeVideo, EncodeFirstFrame, EncodePrompt, LoraUse, Sample, SampleRest, Schedule
+from aiprod_components.calls.decoding import DecodeTail, Splice
+from aiprod_components.calls.images import EncodeImages, EncodePromptWithImages, Images
+from aiprod_components.calls.partial_guidance import ALL_NOISE_LEVELS, PartialGuidance
+from aiprod_components.calls.preserved import PreservedFrames
 from aiprod_components.calls.sampling import NATIVE_SAMPLERS
 from aiprod_components.diffusion.schedulers import check_sigmas
 from aiprod_components.errors import InvalidRequestError
@@ -20,11 +24,17 @@ from aiprod_components.families.base import UNCHAINED, Family
 from aiprod_components.families.ranges import FlowShift, NoiseLevel, Scale
 from aiprod_components.media.footage import probe_footage
 from aiprod_components.media.masks import validate_mask
-from aiprod_components.pipelines.features.native_chunks import NativeRecorder
+from aiprod_components.pipelines.features.chunks import Chunk
 from aiprod_components.pipelines.request.derived import as_extendable
 from aiprod_components.pipelines.request.field_types import AudioField, FootageField, ImageField, OneOf, Reference
 from aiprod_components.pipelines.request.mixins import Extendable
-from aiprod_components.pipelines.request.source_clip import audio_warnings, check_clip_length, covering_length, max_frames_from_clip
+from aiprod_components.pipelines.request.source_clip import (
+    audio_warnings,
+    check_clip_length,
+    covering_length,
+    has_readable_audio,
+    max_frames_from_clip,
+)
 from aiprod_components.pipelines.request.video_request import (
     CHAINING_HINT,
     MediaByField,
@@ -33,7 +43,7 @@ from aiprod_components.pipelines.request.video_request import (
     check_text,
     warn_of_untrained_levels,
 )
-from aiprod_components.plan import PlanBuilder
+from aiprod_components.plan import Input, PlanBuilder, Ref
 from aiprod_components.values import Footage, InputAudio, Loss
 
 MIN_SIGMA_GAP = 1e-5  # min difference between two sigmas: diffusers' samplers divide by it in float32
@@ -265,3 +275,118 @@ class Native(Extendable, frozen=True):
 
     def record(self, steps: PlanBuilder, family: Family) -> None:
         NativeRecorder(self, steps, family).record()
+
+
+class NativeRecorder:
+    """Adds the calls of a request to a plan, for a video of one chunk or of many.
+
+    A later chunk is image-to-video: the previous chunk is decoded, and its last frames (its "tail") take the place of the image.
+    `stages/splicing.py` joins the chunks.
+    """
+
+    def __init__(self, request: Native, steps: PlanBuilder, family: Family) -> None:
+        self._request = request
+        self._steps = steps
+        self._family = family
+        self._negative = None if family.embeds_guidance else request.effective_negative_prompt
+        self._footage = None if request.reference_video is None else request.reference_video.footage
+        self._prompts: dict[Input[str], Ref[Any]] = {}  # the encoded prompts, by their texts
+
+    def record(self) -> None:
+        """Add the sampling of each chunk, and then the decoding of all."""
+        request = self._request
+        texts = request.texts(self._steps, self._family)
+        loras = [each.loras_of("denoiser", self._family) for each in request.chunk_cameras(self._family)]
+        clips: list[Ref[Any]] = []
+        splices: list[Splice] = []
+        first_image: Ref[Any] | None = None
+        tail: Ref[Any] | None = None
+        shown_frames = 0
+        for index, (start, end) in enumerate(request.spans(self._family)):
+            chunk = Chunk(index, start, replace(request.video, num_frames=request.sampled_frames(end - start, self._family)))
+            overlap = shown_frames - start
+            if index > 0:
+                tail = self._steps.add(chunk.name("tail"), self._tail_call(clips[-1], replace(splices[-1], previous=tail), overlap))
+            last = request.last_frame if end == request.last_frame_end else None
+            images = replace(request.images, video=chunk.video, first=tail or request.images.first, last=last)
+            prompt, media = self._encode(chunk, texts[index], images)
+            if index == 0 and request.image is not None:
+                first_image = media
+            clips.append(self._sample(chunk, prompt, media, images, loras[index]))
+            splices.append(Splice(chunk.video.num_frames, overlap, end - start))
+            shown_frames = end
+        self._decode(tuple(clips), tuple(splices) if len(clips) > 1 else (), first_image)
+
+    def _tail_call(self, clip: Ref[Any], splice: Splice, num_frames: int) -> DecodeTail:
+        added = replace(self._request.video, num_frames=splice.end - splice.overlap)
+        return DecodeTail((clip,), added, splices=(splice,), num_frames=num_frames)
+
+    def _encode(self, chunk: Chunk, text: Input[str], images: Images) -> tuple[Ref[Any], Ref[Any] | None]:
+        """Return the encoded prompt, and the encoded media if the model needs any."""
+        request = self._request
+        if seen_tokens := self._family.seen_tokens(images):
+            prompt = self._steps.add(chunk.name("prompt"), EncodePromptWithImages(text, self._negative, images, seen_tokens))
+        elif (prompt := self._prompts.get(text)) is None:
+            prompt = self._prompts[text] = self._steps.add(chunk.name("prompt"), EncodePrompt(text, self._negative))
+        if tokens := self._family.image_tokens(images):
+            return prompt, self._steps.add(chunk.name("pictures"), EncodeImages(images, tokens))
+        if images.first is None and not self._family.always_encodes:
+            return prompt, None
+        mask = request.mask or request.mask_video
+        encode = EncodeFirstFrame(
+            prompt, images.first, chunk.video, images.last, self._footage, mask, images.references, request.show_masked, chunk.start
+        )
+        return prompt, self._steps.add(chunk.name("first_frame"), encode)
+
+    def _sample(self, chunk: Chunk, prompt: Ref[Any], media: Ref[Any] | None, images: Images, loras: tuple[LoraUse, ...]) -> Ref[Any]:
+        request = self._request
+        family = self._family
+        second = None if request.guidance_scale_2 is None else max(request.guidance_scale_2, 1.0)
+        shift = None if request.sigmas else request.flow_shift
+        call = Sample(
+            prompt,
+            chunk.video,
+            num_inference_steps=request.num_inference_steps if request.sigmas is None else len(request.sigmas) - 1,
+            guidance_scale=request.guidance_scale if family.embeds_guidance else max(request.guidance_scale, 1.0),
+            passes=1 if self._negative is None else 2,
+            seed=chunk.seed(request.seed),
+            first_frame=media,
+            loras=loras,
+            schedule=Schedule(shift, request.sampler, request.sigmas, request.boundary_ratio, second),
+            has_last_frame=images.last is not None,
+            references=len(images.references),
+            control_strength=1.0 if request.reference_video is None else request.reference_video.strength,
+        )
+        if tokens := family.image_tokens(images):
+            call = replace(call, references=0, image_tokens=tokens + family.seen_tokens(images))
+        partial = PartialGuidance(request.guidance_interval, request.guidance_reuse_after)
+        has_unguided_transformer = call.passes > 1 and second is not None and min(call.scales) <= 1
+        if partial != PartialGuidance() or has_unguided_transformer:
+            priced = replace(partial, passes=family.step_passes(call, partial))
+            call = replace(call, schedule=replace(call.schedule, partial_guidance=priced))
+        if (high_steps := family.high_steps(call.schedule, steps=call.num_inference_steps)) is not None:
+            # Without the other transformer's LoRAs, so that another one of these finds this step in the cache.
+            high_loras = tuple(use for use in call.loras if family.lora(use.name).noise != "low")
+            call = replace(call, high_steps=high_steps)
+            call = SampleRest(**vars(call), begun=self._steps.add(chunk.name("draft_high"), replace(call, loras=high_loras)))
+        return self._steps.add(chunk.name("draft"), call)
+
+    def _decode(self, clips: tuple[Ref[Any], ...], splices: tuple[Splice, ...], first_image: Ref[Any] | None) -> None:
+        request = self._request
+        footage = self._footage
+        audio = footage if footage is not None and request.has_audio_track and has_readable_audio(footage) else None
+        if self._family.makes_audio and not request.mute:
+            audio = self._steps.add("sound", DecodeAudio(clips, request.video, splices=splices))
+        decode = DecodeVideo(clips, request.video, container=request.output_format, sound=audio, picture=first_image, splices=splices)
+        self._steps.add("video", replace(decode, kept_frames=self._kept_frames()))
+
+    def _kept_frames(self) -> PreservedFrames | None:
+        """Return what a mask leaves of the clip, unless a strength below 1 lets the model change it. Given images replace whole frames."""
+        request = self._request
+        mask = request.mask or request.mask_video
+        if mask is None or request.reference_video is None or request.reference_video.strength != 1:
+            return None
+        first = 0 if request.image is None else 1
+        end = request.last_frame_end
+        spans = ((first, request.num_frames),) if request.last_frame is None else ((first, end - 1), (end, request.num_frames))
+        return PreservedFrames(request.reference_video.footage, tuple(span for span in spans if span[0] < span[1]), mask)
