@@ -4,7 +4,6 @@ import hashlib
 import io
 import math
 from collections.abc import Iterator
-from dataclasses import asdict, replace
 from itertools import accumulate
 from typing import Any, cast
 
@@ -16,11 +15,11 @@ from pydantic import TypeAdapter
 from aiprod_components.calls.decoding import SEGMENT, DecodeVideo
 from aiprod_components.calls.films import EncodeSegment, FilmCall, JoinSegments, ShotAudio, ShotFrames, TakeLastFrame
 from aiprod_components.media.audio import OUTPUT_SAMPLE_RATE, STEREO, read_audio, to_played
-from aiprod_components.media.footage import probe_footage, read_footage
+from aiprod_components.media.footage import probe_footage
 from aiprod_components.media.output.encode import encode_still, join_segments
 from aiprod_components.media.output.encoders import Encoder
 from aiprod_components.stages.base import Progress
-from aiprod_components.stages.preserved_source import FADE_SECONDS, READ_BYTES
+from aiprod_components.stages.preserved_source import FADE_SECONDS, read_in_pieces
 from aiprod_components.stages.splicing import ColourCorrection, Frame
 from aiprod_components.stages.video_file import Pixels, audio_of, make_video
 from aiprod_components.tensors import EncodedFile, Frames, Waveform
@@ -75,10 +74,7 @@ def _fitted_frames(shot: ShotFrames, numbers: range) -> Iterator[Frame]:
     """Yield for each of these times the source's nearest frame, cropped to the middle and resized."""
     video = shot.video
     if isinstance(shot.source, Footage):
-        at_once = max(READ_BYTES // (3 * video.height * video.width), 1)
-        for begin in numbers[::at_once]:
-            piece = replace(video, num_frames=min(at_once, numbers.stop - begin))
-            yield from torch.from_numpy(read_footage(shot.source, **asdict(piece), start=begin, holds_last=True, field="shots")[0])
+        yield from read_in_pieces(shot.source, video, numbers, field="shots")
         return
     source = cast(Frames, shot.source)
     frames = source.pixels[0]

@@ -13,11 +13,11 @@ from torch import Tensor
 
 from aiprod_components.calls.preserved import PreservedAudio, PreservedFrames
 from aiprod_components.media.audio import OUTPUT_SAMPLE_RATE, read_audio, to_played
-from aiprod_components.media.footage import read_footage
+from aiprod_components.media.footage import DEFAULT_FIELD, read_footage
 from aiprod_components.media.mask_meaning import MIN_SELECTED_WEIGHT
 from aiprod_components.media.masks import read_mask
 from aiprod_components.tensors import Waveform
-from aiprod_components.values import InputImage, VideoShape
+from aiprod_components.values import Footage, InputImage, VideoShape
 
 Pixels = UInt8[Tensor, "1 t H W 3"]
 READ_BYTES = 500_000_000  # max bytes of source frames in RAM at a time
@@ -56,17 +56,21 @@ def with_preserved_frames(
 
 
 def _read_preserved(preserved: PreservedFrames, video: VideoShape, *, start: int) -> Iterator[UInt8[Tensor, "H W 3"]]:
-    """Yield the source's preserved frames, from the frame number `start` on.
+    """Yield the source's preserved frames, from the frame number `start` on."""
+    for first, end in preserved.spans:
+        yield from read_in_pieces(preserved.footage, video, range(max(first, start), min(end, start + video.num_frames)))
+
+
+def read_in_pieces(footage: Footage, video: VideoShape, numbers: range, *, field: str = DEFAULT_FIELD) -> Iterator[UInt8[Tensor, "H W 3"]]:
+    """Yield these frames of an upload, at the size and rate of `video`. Its last frame repeats after its end.
 
     The frames are decoded in pieces of at most READ_BYTES. Each piece gets a new sandbox (the child process that decodes
     uploads), because a sandbox may run only for a limited time.
     """
     at_once = max(READ_BYTES // (3 * video.height * video.width), 1)
-    for first, end in preserved.spans:
-        numbers = range(max(first, start), min(end, start + video.num_frames))
-        for begin in numbers[::at_once]:
-            piece = replace(video, num_frames=min(at_once, numbers.stop - begin))
-            yield from torch.from_numpy(read_footage(preserved.footage, **asdict(piece), start=begin, holds_last=True)[0])
+    for begin in numbers[::at_once]:
+        piece = replace(video, num_frames=min(at_once, numbers.stop - begin))
+        yield from torch.from_numpy(read_footage(footage, **asdict(piece), start=begin, holds_last=True, field=field)[0])
 
 
 def with_preserved_audio(made: Waveform, preserved: PreservedAudio, *, start: float, end: float) -> Waveform:

@@ -175,7 +175,7 @@ class Deferral:
 
 @dataclass(frozen=True)
 class DeferredLine:
-    """Where a deferred line stands in its file."""
+    """Locates a deferred line in its file."""
 
     number: int
     start_byte: int

@@ -23,7 +23,7 @@ from aiprod_components.pipelines.request.film import (
     about_shot,
     in_shot,
 )
-from aiprod_components.pipelines.request.nearest_sizes import LARGE_CROP
+from aiprod_components.pipelines.request.nearest_sizes import LARGE_CROP, cropped_fraction
 from aiprod_components.pipelines.request.storage import load_request
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.plan import AsFootage, Plan, Ref, Step, steps_needed, steps_within, with_refs_within, with_result_for
@@ -161,7 +161,7 @@ def _check_length(video: VideoShape) -> None:
 def _crops(film: Film, planned: list[_PlannedShot]) -> Iterator[Loss]:
     for index, made in enumerate(planned):
         relative_aspect = made.own.width / made.own.height * film.height / film.width
-        if (cropped := 1 - min(relative_aspect, 1 / relative_aspect)) > LARGE_CROP:
+        if (cropped := cropped_fraction(relative_aspect)) > LARGE_CROP:
             loss = (
                 f"{100 * cropped:.0f} % of its {made.own.width}x{made.own.height} is cropped to fit the film's {film.width}x{film.height}"
             )

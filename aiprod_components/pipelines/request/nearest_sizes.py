@@ -89,3 +89,8 @@ class Sizes:
 def _log_distance(one: float, other: float) -> float:
     """Return how far apart two positive numbers are, as the absolute logarithm of their ratio."""
     return abs(math.log(one / other))
+
+
+def cropped_fraction(relative_aspect: float) -> float:
+    """Return the fraction of an image that cropping removes. `relative_aspect` is its aspect ratio over that of the frame."""
+    return 1 - min(relative_aspect, 1 / relative_aspect)

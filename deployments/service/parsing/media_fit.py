@@ -13,7 +13,7 @@ from aiprod_components.media.audio import probe_audio
 from aiprod_components.media.footage import probe_footage
 from aiprod_components.pipelines.keyframe_interpolation import KeyframeInterpolation
 from aiprod_components.pipelines.native import Native
-from aiprod_components.pipelines.request.nearest_sizes import LARGE_CROP
+from aiprod_components.pipelines.request.nearest_sizes import LARGE_CROP, cropped_fraction
 from aiprod_components.pipelines.request.source_clip import AUDIO_PADDING_SECONDS
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.pipelines.retake import Retake, possible_rate
@@ -38,10 +38,9 @@ def crop_warnings(request: VideoRequest, family: Family) -> Iterator[tuple[str, 
             continue
         # The input's aspect ratio relative to the output's, and the fraction of the input that is cropped away.
         relative_aspect = medium.aspect * video.height / video.width
-        cropped_fraction = 1 - min(relative_aspect, 1 / relative_aspect)
-        if cropped_fraction > LARGE_CROP:
+        if (cropped := cropped_fraction(relative_aspect)) > LARGE_CROP:
             side = "width" if relative_aspect > 1 else "height"
-            loss = f"{100 * cropped_fraction:.0f} % of its {side} is cropped to fit {video.width}x{video.height}"
+            loss = f"{100 * cropped:.0f} % of its {side} is cropped to fit {video.width}x{video.height}"
             yield field, f"{loss}; choose a size of its shape, or crop it yourself"
 
 
