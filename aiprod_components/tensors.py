@@ -6,9 +6,9 @@ Types that hold no tensors are in `values.py`, so that a request can be planned 
 
 import dataclasses
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, ClassVar
 
 import torch
 from jaxtyping import Bool, Float, UInt8
@@ -161,25 +161,35 @@ class Tail:
 class EncodedFile:
     """A file on its way to a later step: a film's segment, or a shot's last frame. As a tensor it fits into the result cache.
 
-    A segment also has the `frames_digest` and, as JSON, the `findings` of a `Video`.
+    A segment also has the `frames_digest`, the `findings` as JSON, and the `thumbnails` of a `Video`.
     """
 
+    is_read_only: ClassVar[bool] = True
     content: UInt8[Tensor, "N"]
     frames_digest: str = ""
     findings: str = "[]"
+    thumbnail: UInt8[Tensor, "T"] | None = None
+    sheet: UInt8[Tensor, "S"] | None = None
 
     @classmethod
-    def of(cls, data: bytes, **facts: str) -> "EncodedFile":
-        return cls(torch.frombuffer(bytearray(data), dtype=torch.uint8), **facts)
+    def of(cls, data: bytes, *, frames_digest: str = "", findings: str = "[]", thumbnails: Sequence[bytes] = ()) -> "EncodedFile":
+        content, *images = (torch.frombuffer(bytearray(file), dtype=torch.uint8) for file in (data, *thumbnails))
+        return cls(content, frames_digest, findings, *images)
 
     @property
     def data(self) -> bytes:
         return self.content.numpy().tobytes()
+
+    @property
+    def thumbnails(self) -> tuple[bytes, bytes]:
+        assert self.thumbnail is not None and self.sheet is not None, "a segment has them"
+        return self.thumbnail.numpy().tobytes(), self.sheet.numpy().tobytes()
 
 
 @dataclass(frozen=True)
 class Frames:
     """Raw frames. They leave the stage that made them only for a plugin's stage or a film."""
 
+    is_read_only: ClassVar[bool] = True  # stages read them in the object store, where other stages read them too
     pixels: UInt8[Tensor, "B T H W 3"]
     frame_rate: float

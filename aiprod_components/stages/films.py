@@ -18,6 +18,7 @@ from aiprod_components.media.audio import OUTPUT_SAMPLE_RATE, STEREO, read_audio
 from aiprod_components.media.footage import probe_footage
 from aiprod_components.media.output.encode import encode_still, join_segments
 from aiprod_components.media.output.encoders import Encoder
+from aiprod_components.media.output.thumbnails import join_thumbnails
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.preserved_source import FADE_SECONDS, read_in_pieces
 from aiprod_components.stages.splicing import ColourCorrection, Frame
@@ -39,7 +40,8 @@ def answer_film_call(call: FilmCall[Any], progress: Progress, *, watermark: Wate
     if isinstance(call, EncodeSegment):
         encoding = DecodeVideo((), call.video, container=SEGMENT)
         made = make_video(_segment_pieces(call, progress), encoding, watermark=watermark, encoder=encoder)
-        return EncodedFile.of(made.data, frames_digest=made.frames_digest, findings=FINDINGS.dump_json(made.findings or ()).decode())
+        findings = FINDINGS.dump_json(made.findings or ()).decode()
+        return EncodedFile.of(made.data, frames_digest=made.frames_digest, findings=findings, thumbnails=made.thumbnails or ())
     assert isinstance(call, JoinSegments)
     return _join(call, progress)
 
@@ -101,7 +103,8 @@ def _join(call: JoinSegments, progress: Progress) -> Video:
         for finding in FINDINGS.validate_json(segment.findings):
             at_seconds = round(start / rate + finding.at_seconds, 3)
             first_of_kind.setdefault(finding.kind, Finding(finding.kind, at_seconds, f"shots.{index}: {finding.text}"))
-    return Video(data, call.video, digest, findings=tuple(first_of_kind.values()))
+    thumbnails = join_thumbnails([segment.thumbnails for segment in segments], lengths=call.lengths)
+    return Video(data, call.video, digest, findings=tuple(first_of_kind.values()), thumbnails=thumbnails)
 
 
 def _mix(call: JoinSegments, progress: Progress) -> Waveform | None:

@@ -140,7 +140,7 @@ class FramesStage(PluginStage):
         def pieces() -> Iterator[Tensor]:
             for piece in cast(Frames, call.source).pixels[0].split(FRAMES_PER_COPY):
                 progress.advance(done, video.num_frames)  # lets a stage be cancelled that reads all frames before it yields one
-                yield piece.to(self._device)
+                yield piece.to(self._device, copy=True)  # which the plugin may change
 
         with wrap_plugin_errors(self._title):
             for piece in self._run(pieces(), call, progress):

@@ -81,7 +81,7 @@ def make_video(chunks: Iterator[Pixels], call: DecodeVideo, *, watermark: Waterm
 
 def collect_frames(chunks: Iterator[Pixels], *, video: VideoShape) -> Frames:
     """Copy chunks of frames into one tensor, as they arrive."""
-    pixels = torch.empty((1, video.num_frames, video.height, video.width, 3), dtype=torch.uint8)
+    pixels = borrow(3 * video.pixels).view(1, video.num_frames, video.height, video.width, 3)
     start = 0
     for chunk in chunks:
         pixels[:, start : start + chunk.shape[1]] = chunk

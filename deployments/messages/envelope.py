@@ -7,7 +7,8 @@ Ray would send a tensor through torch's own pickling, which copies it twice. Raw
 out-of-band buffers of pickle protocol 5), which is six times as fast.
 
 Received bytes lie in the object store's shared memory, but look writable. An in-place operation by one stage would
-change what the next stage reads. So `open` is the only access to the bytes, and it copies them.
+change what the next stage reads. So `open` is the only access to the bytes, and it copies them. The exception is a
+class that says `is_read_only`, such as raw frames, whose hundreds of megabytes would fill each reader's memory.
 
 torch is imported only inside the functions that handle a tensor. The dispatcher must not load torch, but it uses this
 module to open envelopes that contain no tensor, such as a job's final result.
@@ -64,6 +65,13 @@ class TensorBytes:
         self.write_to(dense.reshape(-1).view(torch.uint8).numpy())
         return dense.permute(np.argsort(self.order).tolist())
 
+    def view(self) -> "Tensor":
+        """Return a tensor that shares the bytes. Nobody may write to it."""
+        import torch
+
+        dense = torch.from_dlpack(np.frombuffer(self.data, dtype=np.uint8)).view(self.dtype)
+        return dense.view([self.shape[dim] for dim in self.order]).permute(np.argsort(self.order).tolist())
+
     def write_to(self, target: Any) -> None:
         """Write the bytes into an array of the same size."""
         target[:] = np.frombuffer(self.data, dtype=np.uint8)
@@ -111,8 +119,9 @@ class Envelope:
         return sum(sizes)
 
     def open(self) -> Any:
-        """Return the value, with copies of its tensors."""
-        return self.kind(**{name: part.copy() if isinstance(part, TensorBytes) else part for name, part in self.parts.items()})
+        """Return the value, with copies of its tensors unless its class is read-only."""
+        as_tensor = TensorBytes.view if getattr(self.kind, "is_read_only", False) else TensorBytes.copy
+        return self.kind(**{name: as_tensor(part) if isinstance(part, TensorBytes) else part for name, part in self.parts.items()})
 
     def __reduce__(self) -> tuple[Any, ...]:
         return _read, (SCHEMA, self.kind, self.parts, self.receipts, self.sealed_at, self.unsent)

@@ -6,8 +6,10 @@ Never use this module for uploads. An upload may attack the decoder, so it must 
 """
 
 import io
+from bisect import bisect_right
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from itertools import accumulate
 from math import ceil, sqrt
 
 import av
@@ -45,8 +47,7 @@ class Thumbnails:
 
         The first frame that is added also becomes the thumbnail.
         """
-        columns = ceil(sqrt(len(self.frame_indices)))
-        rows = ceil(len(self.frame_indices) / columns)
+        columns, rows = _grid(len(self.frame_indices))
         small = _shrink(frame, width=FRAME_WIDTH, height=SHEET_SIDE // FRAMES_ACROSS)
         if self._sheet is None:
             self._thumbnail = _encode(_shrink(frame, width=THUMBNAIL_WIDTH, height=None), "WEBP")
@@ -68,6 +69,24 @@ def thumbnail_and_sheet(data: bytes, media_type: str) -> tuple[bytes, bytes]:
     return thumbnails.files()
 
 
+def join_thumbnails(parts: Sequence[tuple[bytes, bytes]], *, lengths: Sequence[int]) -> tuple[bytes, bytes]:
+    """Return `Thumbnails.files` for a video from those of its consecutive parts, so that it need not be decoded.
+
+    Each cell shows the nearest frame that its part's sheet has.
+    """
+    starts = list(accumulate(lengths, initial=0))
+    joined = Thumbnails(starts[-1])
+    for index, number in enumerate(joined.frame_indices):
+        part = bisect_right(starts, number) - 1
+        distances = [abs(starts[part] + shown - number) for shown in _evenly_spaced(lengths[part])]
+        columns, rows = _grid(len(distances))
+        row, column = divmod(distances.index(min(distances)), columns)
+        sheet = Image.open(io.BytesIO(parts[part][1]))
+        width, height = sheet.width // columns, sheet.height // rows
+        joined.add(index, sheet.crop((column * width, row * height, (column + 1) * width, (row + 1) * height)))
+    return parts[0][0], joined.files()[1]
+
+
 def last_frame(data: bytes, media_type: str) -> bytes:
     """Return the last frame as a PNG. Of an mp4, only the frames since its last keyframe are decoded."""
     if media_type != "video/mp4":
@@ -81,6 +100,12 @@ def last_frame(data: bytes, media_type: str) -> bytes:
     file = io.BytesIO()
     image.save(file, "PNG", compress_level=1)
     return file.getvalue()
+
+
+def _grid(cells: int) -> tuple[int, int]:
+    """Return the columns and rows of a sheet."""
+    columns = ceil(sqrt(cells))
+    return columns, ceil(cells / columns)
 
 
 def _evenly_spaced(count: int) -> list[int]:

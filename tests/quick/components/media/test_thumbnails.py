@@ -8,7 +8,7 @@ import torch
 from PIL import Image
 
 from aiprod_components.media.output.encode import encode_mp4, encode_still
-from aiprod_components.media.output.thumbnails import SHEET_SIDE, thumbnail_and_sheet
+from aiprod_components.media.output.thumbnails import SHEET_SIDE, Thumbnails, join_thumbnails, thumbnail_and_sheet
 from aiprod_components.tensors import Frames
 
 
@@ -90,3 +90,16 @@ def test_a_sheet_needs_only_a_few_frames_in_memory(monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr(Image, "Image", Counted)
     assert spritesheet(data, "video/mp4").size == (480, 320)
     assert 0 < most < 10
+
+
+def test_the_sheets_of_a_films_segments_join_to_that_of_the_film():
+    levels = np.arange(0, 250, 2, dtype=np.uint8)  # frame n has the level 2 n
+    parts = []
+    for part in np.split(levels, [3, 100]):
+        own = Thumbnails(len(part))
+        own.add_frames(np.tile(part[:, None, None, None], (1, 16, 32, 3)))
+        parts.append(own.files())
+    thumbnail, sheet = join_thumbnails(parts, lengths=[3, 97, 25])
+    cells = np.asarray(Image.open(io.BytesIO(sheet))).reshape(5, 16, 5, 32, 3).mean(axis=(1, 3, 4)).flatten()
+    assert thumbnail == parts[0][0]
+    assert cells == pytest.approx(np.linspace(0, 248, 25), abs=6)  # the long segment's sheet has every fourth frame

@@ -7,7 +7,7 @@ import pytest
 import torch
 from torch import Tensor
 
-from aiprod_components.tensors import PromptEmbeds
+from aiprod_components.tensors import Frames, PromptEmbeds
 from aiprod_components.values import Video, VideoShape
 from deployments.messages import envelope
 from deployments.messages.envelope import Envelope, merge_receipts
@@ -67,6 +67,15 @@ def test_writing_to_an_opened_value_does_not_change_the_sealed_one():
     arrived, _ = sent(sealed(torch.zeros(4)))
     arrived.open().tensor.add_(1)
     assert torch.equal(arrived.open().tensor, torch.zeros(4))
+
+
+def test_raw_frames_are_read_where_they_arrive_even_if_that_is_read_only():
+    pixels = torch.randint(256, (1, 3, 4, 5, 3), dtype=torch.uint8).transpose(2, 3)
+    buffers = []
+    stream = pickle.dumps(Envelope.of(Frames(pixels, 16.0), receipts=()), protocol=5, buffer_callback=buffers.append)
+    arrived = pickle.loads(stream, buffers=[bytes(buffer.raw()) for buffer in buffers])
+    first, second = arrived.open().pixels, arrived.open().pixels
+    assert torch.equal(first, pixels) and first.data_ptr() == second.data_ptr()
 
 
 def test_an_envelope_can_be_sent_twice_and_pickled_without_buffers():
