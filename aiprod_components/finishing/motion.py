@@ -21,7 +21,12 @@ EstimateFlows = Callable[[Image, Image], tuple[Flow, Flow]]  # from the first im
 
 MAX_PIXELS = 256 * 256  # of a reduced frame
 SIDE_MULTIPLE = 8
-MIN_SIDE = 32  # DIS needs a few of its patches
+MIN_SIDE = 64  # DIS needs a few of its patches
+# DIS runs with each of these: the finest level of its pyramid, the side of a patch, and the distance between patches.
+# Small patches follow fine structure, and large ones fast motion.
+DIS_SETTINGS = ((0, 8, 3), (0, 16, 8), (1, 12, 4))
+NOISE = 2.0  # a mean squared difference that even matching pixels have
+NEIGHBOURHOOD = 4  # differences are averaged over about three times this many pixels each way
 
 
 @dataclass(frozen=True)
@@ -69,9 +74,32 @@ def moves_between(first: Image, second: Image, estimate: EstimateFlows) -> tuple
 
 
 def dis_flows(first: Image, second: Image) -> tuple[Flow, Flow]:
+    return _mixed_flow(first, second), _mixed_flow(second, first)
+
+
+def _mixed_flow(source: Image, target: Image) -> Flow:
+    """Mix the flows of all settings, at each pixel by how well they explain the target."""
+    flows = [_dis_flow(source, target, *settings) for settings in DIS_SETTINGS]
+    weights = torch.stack([1 / (local_difference(source, warp(target, flow)) + NOISE) for flow in flows])
+    return (torch.stack(flows) * weights).sum(dim=0) / weights.sum(dim=0)
+
+
+def _dis_flow(source: Image, target: Image, finest_level: int, patch: int, stride: int) -> Flow:
     dis = cv2.DISOpticalFlow.create(cv2.DISOPTICAL_FLOW_PRESET_MEDIUM)
-    dis.setFinestScale(0)  # the frames are reduced already
-    one, other = (image[0].mean(dim=0).round().byte().cpu().numpy() for image in (first, second))
-    flows = (dis.calc(*pair, None) for pair in ((one, other), (other, one)))  # pyright: ignore[reportCallIssue, reportArgumentType]
-    forward, backward = (rearrange(torch.from_numpy(flow), "h w xy -> 1 xy h w").to(first.device).contiguous() for flow in flows)
-    return forward, backward
+    dis.setFinestScale(finest_level)
+    dis.setPatchSize(patch)
+    dis.setPatchStride(stride)
+    one, other = (image[0].mean(dim=0).round().byte().cpu().numpy() for image in (source, target))
+    flow = dis.calc(one, other, None)  # pyright: ignore[reportCallIssue, reportArgumentType]
+    return rearrange(torch.from_numpy(flow), "h w xy -> 1 xy h w").to(source.device)
+
+
+def local_difference(one: Image, other: Image, *, where: Image | float = 1.0) -> Image:
+    """Return the mean squared difference around each pixel."""
+    squares = (one - other).square().mean(dim=1, keepdim=True) * where
+    cells = F.avg_pool2d(squares, NEIGHBOURHOOD)
+    return enlarged(F.avg_pool2d(cells, 3, stride=1, padding=1, count_include_pad=False), one.shape[2:])
+
+
+def enlarged(image: Image, size: torch.Size) -> Image:
+    return F.interpolate(image, size=size, mode="bilinear")

@@ -12,14 +12,11 @@ Paths and weights are found on reduced frames. Only the colours are read at full
 from dataclasses import dataclass
 
 import torch
-import torch.nn.functional as F
 
-from aiprod_components.finishing.motion import Flow, Image, Move, places_of, warp
+from aiprod_components.finishing.motion import NOISE, Flow, Image, Move, enlarged, local_difference, places_of, warp
 
 # Differences of images are mean squares of levels from 0 to 255. The values were chosen on real film (benchmarks/model-quality.md).
-NOISE = 2.0  # a difference that even matching pixels have
 OCCLUSION_DIFFERENCE = 60.0  # smaller differences are no sign of an occlusion
-NEIGHBOURHOOD = 4  # differences are averaged over about three times this many pixels each way
 CROSS_FADE_WEIGHT = 0.5
 TRUSTED_ROUND_TRIP_ERROR = 1.0  # in pixels squared; a flow with this error counts half for the acceleration
 ACCELERATION_DAMPING = 0.1  # takes the acceleration to zero where no flow can be trusted
@@ -41,12 +38,12 @@ def draw_between(first: End, second: End, time: float) -> Image:
     """Return the frame at `time`, which is 0 at the first frame and 1 at the second."""
     size = first.frame.shape[2:]
     candidates = [*_candidates(first, second, time), *_candidates(second, first, 1 - time)]
-    fade_weight = CROSS_FADE_WEIGHT * _trust(_difference(first.reduced, second.reduced))
+    fade_weight = CROSS_FADE_WEIGHT * _trust(local_difference(first.reduced, second.reduced))
     total_weight = fade_weight + sum(weight for _, _, weight in candidates)
-    drawn = torch.lerp(first.frame, second.frame, time) * _enlarged(fade_weight / total_weight, size)
+    drawn = torch.lerp(first.frame, second.frame, time) * enlarged(fade_weight / total_weight, size)
     pixel_sizes = torch.tensor([size[1] / first.reduced.shape[3], size[0] / first.reduced.shape[2]], device=drawn.device).view(2, 1, 1)
     for frame, flow, weight in candidates:
-        drawn.addcmul_(warp(frame, _enlarged(flow * pixel_sizes, size), mode="bicubic"), _enlarged(weight / total_weight, size))
+        drawn.addcmul_(warp(frame, enlarged(flow * pixel_sizes, size), mode="bicubic"), enlarged(weight / total_weight, size))
     return drawn
 
 
@@ -60,11 +57,11 @@ def _candidates(own: End, other: End, time: float) -> list[tuple[Image, Flow, Im
     seen = warp(own.reduced, to_own)
     sees_own = _is_inside(to_own)
     sees_other = _is_inside(to_other)
-    difference = _difference(seen, warp(other.reduced, to_other), where=sees_own * sees_other)
+    difference = local_difference(seen, warp(other.reduced, to_other), where=sees_own * sees_other)
     own_weight = (1 - time) * (sees_own + TINY)
     other_weight = time * (sees_other + TINY)
     if own.outward is not None:
-        behind = _difference(seen, warp(own.outward.target, to_own + warp(own.outward.flow, to_own)))
+        behind = local_difference(seen, warp(own.outward.target, to_own + warp(own.outward.flow, to_own)))
         other_weight = other_weight * ((behind + OCCLUSION_DIFFERENCE) / (difference + OCCLUSION_DIFFERENCE)).clamp(max=1)
         difference = (difference * behind).sqrt().minimum(difference)
     trust = _trust(difference) / (own_weight + other_weight)
@@ -85,13 +82,6 @@ def _weighted_acceleration(end: End) -> Image:
     return torch.cat([trust * (end.across.flow + end.outward.flow) / 2, trust], dim=1)
 
 
-def _difference(one: Image, other: Image, *, where: Image | float = 1.0) -> Image:
-    """Return the mean squared difference around each pixel."""
-    squares = (one - other).square().mean(dim=1, keepdim=True) * where
-    cells = F.avg_pool2d(squares, NEIGHBOURHOOD)
-    return _enlarged(F.avg_pool2d(cells, 3, stride=1, padding=1, count_include_pad=False), one.shape[2:])
-
-
 def _trust(difference: Image) -> Image:
     return (difference + NOISE).rsqrt()
 
@@ -102,7 +92,3 @@ def _is_inside(flow: Flow) -> Image:
     x, y = places_of(flow)
     margin = torch.minimum(torch.minimum(x, width - 1 - x), torch.minimum(y, height - 1 - y))
     return (margin + 1).clamp(0, 1)[:, None]
-
-
-def _enlarged(image: Image, size: torch.Size) -> Image:
-    return F.interpolate(image, size=size, mode="bilinear")
