@@ -37,6 +37,14 @@ WITH_LEVEL_PER_TOKEN: Mapping[tuple[str, bool], Activations] = {
     ("bfloat16", True): Activations(119, 74, 47, 43),
     ("bfloat16", False): Activations(96, 65, 33, 22),
 }
+# What the image layers save for each latent, whatever the backbone's width. The key is as above.
+IMAGE_BYTES_PER_LATENT: Mapping[tuple[str, bool], float] = {
+    ("float32", True): 34_000,
+    ("float32", False): 22_000,
+    ("bfloat16", True): 17_000,
+    ("bfloat16", False): 11_000,
+}
+RECOMPUTED_IMAGE_FRACTION = 0.1  # of those bytes, with gradient checkpointing
 
 
 def activation_bytes(config: BackboneConfig, precision: str, *, is_trained: bool, checkpointing: bool, levels_per_token: float) -> float:
@@ -47,8 +55,15 @@ def activation_bytes(config: BackboneConfig, precision: str, *, is_trained: bool
     """
     pairs = zip(WITH_ONE_NOISE_LEVEL[precision, is_trained], WITH_LEVEL_PER_TOKEN[precision, is_trained], strict=True)
     saved = Activations(*(one_level + levels_per_token * (per_token - one_level) for one_level, per_token in pairs))
+    image = config.image_layers * IMAGE_BYTES_PER_LATENT[precision, is_trained] * config.patch / config.width
     if checkpointing:
         blocks = config.attention_blocks + config.convolution_blocks
-        # The backward pass recomputes one block at a time. An attention block needs the most, so it sets the peak.
-        return BLOCK_INPUT_BYTES * blocks + saved.attention + saved.outside_blocks_recomputed
-    return config.attention_blocks * saved.attention + config.convolution_blocks * saved.convolution + saved.outside_blocks
+        # The backward pass recomputes one block at a time. An attention block needs the most, so it sets the peak, unless it is
+        # so narrow that the stem or the head needs more.
+        return (
+            BLOCK_INPUT_BYTES * blocks
+            + max(saved.attention, image / 2)
+            + saved.outside_blocks_recomputed
+            + RECOMPUTED_IMAGE_FRACTION * image
+        )
+    return config.attention_blocks * saved.attention + config.convolution_blocks * saved.convolution + saved.outside_blocks + image

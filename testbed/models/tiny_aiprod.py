@@ -36,7 +36,7 @@ MODEL = ModelFile(
     refinement_sigmas=(0.5, 0.25, 0.0),
     distilled_sigmas=(1.0, 0.6, 0.0),
 )
-BACKBONE = replace(
+PLAIN = replace(
     specified.BACKBONE,
     latent_channels=CHANNELS,
     width=WIDTH,
@@ -45,7 +45,8 @@ BACKBONE = replace(
     convolution_blocks=1,
     text_width=TEXT_WIDTH,
 )
-AUDIO = replace(BACKBONE, width=24, attention_blocks=2, convolution_blocks=0, patch=1, passes_latents=False)
+AUDIO = replace(PLAIN, width=24, attention_blocks=2, convolution_blocks=0, patch=1, passes_latents=False)
+BACKBONE = replace(PLAIN, pooled_text=True, absolute_positions=True, image_layers=True)  # as in a new model
 CONFIGS: dict[str, Any] = {
     "vae": replace(
         specified.VAE,

@@ -9,6 +9,14 @@ from dataclasses import dataclass
 from math import ceil, prod
 
 from aiprod_components.models.aiprod_v2.audio_stream import POOLED_SIDE
+from aiprod_components.models.aiprod_v2.image_layers import (
+    CELL_NUMBERS,
+    CELLS_PER_SIDE,
+    COARSE_WIDTH,
+    FEATURES,
+    FINE_WIDTH,
+    MODULATED_WIDTHS,
+)
 from aiprod_components.models.aiprod_v2.linear_code import NEIGHBOURHOOD_SIZE
 from aiprod_components.models.aiprod_v2.video_vae import PixelFilter
 from aiprod_components.models.configs import (
@@ -211,7 +219,21 @@ def backbone_layers(config: BackboneConfig, *, tokens: int, guides: int = 0) -> 
     ends = _matmul_cost(2 * numbers * wide, positions=both) + LayerCost(
         weights=10 * square + wide * (512 + config.text_width + numbers), num_layers=8
     )
+    ends += LayerCost(weights=config.pooled_text * config.text_width * wide) + _image_layers(config, tokens=tokens)
     return attention * config.attention_blocks + convolution * config.convolution_blocks + ends
+
+
+def _image_layers(config: BackboneConfig, *, tokens: int) -> LayerCost:
+    if not config.image_layers:
+        return LayerCost()
+    latents = config.patch * tokens
+    cells = CELLS_PER_SIDE**2 * latents
+    fine = _matmul_cost(FINE_WIDTH * (2 * 9 * FINE_WIDTH + 4 * CELL_NUMBERS), positions=cells)
+    coarse = _matmul_cost(COARSE_WIDTH * (3 * 9 * COARSE_WIDTH + 2 * 4 * FINE_WIDTH), positions=cells / 4)
+    bridges = _matmul_cost(2 * config.patch * FEATURES * config.width, positions=tokens)
+    code = 2 * config.latent_channels * CELLS_PER_SIDE**2 * CELL_NUMBERS
+    modulation = 2 * sum(MODULATED_WIDTHS) * config.width
+    return fine + coarse + bridges + LayerCost(weights=modulation, flops=2 * code * latents, num_layers=11, buffers=code)
 
 
 def attention_flops(config: BackboneConfig, *, tokens: int) -> float:
@@ -222,7 +244,8 @@ def lora_weights(config: BackboneConfig, *, rank: int, with_convolutions: bool) 
     """Count the factors of a LoRA in all layers of the attention blocks, and perhaps of the others."""
     feed_forward = 2 * (1 + config.feed_forward)
     sides = (13 + feed_forward) * config.attention_blocks + with_convolutions * (28 + feed_forward) * config.convolution_blocks
-    return rank * config.width * sides
+    of_image = with_convolutions * config.image_layers * (9 + 1) * sum(MODULATED_WIDTHS[:-1])
+    return rank * (config.width * sides + of_image)
 
 
 def bridge_weights(config: AudioStreamConfig) -> tuple[int, int]:

@@ -19,6 +19,7 @@ from aiprod.training.estimate.gpu import TargetDevice, choose_target
 from aiprod.training.estimate.needs import RunNeeds, resized
 from aiprod.training.estimate.steps import step_needs
 from aiprod.training.finetune.estimate import format_duration
+from aiprod.training.pretrain.design import Dimensions
 from aiprod.training.pretrain.footage import Footage
 from aiprod.training.pretrain.parts import PHASES
 from aiprod.training.pretrain.planner import with_workers
@@ -243,7 +244,8 @@ class _Planner:
                     sizes = " ".join(f"size.{name}={getattr(each.size, name)}" for name in ("width", "height", "num_frames"))
                     return f"begin a run with {sizes}{also}"
         for name in reversed(list(SIZES)[: list(SIZES).index(recipe.new_model)]):
-            if free._fitted(recipe.model_copy(update={"new_model": name, "size": SIZES[name].model.video})) is not None:
+            smaller = {"new_model": name, "size": SIZES[name].model.video, "dimensions": Dimensions.of(SIZES[name].backbone)}
+            if free._fitted(recipe.model_copy(update=smaller)) is not None:
                 return f"begin a run with --new-model {name} at its own size{also}"
         return "no size of model fits, so use a GPU with more memory, or device=cpu without `card` and `memory`"
 

@@ -5,11 +5,15 @@ reason for each change.
 """
 
 from dataclasses import replace
+from typing import Self
 
-from pydantic import Field
+from pydantic import Field, NonNegativeInt, PositiveInt, model_validator
 
 from aiprod_components.files.written_values import Strict
 from aiprod_components.models.configs import BackboneConfig, VideoVAEConfig
+
+HEAD_WIDTH_MULTIPLE = 8  # which attention kernels need
+VIDEO_FIELDS = {"pooled_text", "absolute_positions", "image_layers"}
 
 
 class Design(Strict):
@@ -23,21 +27,56 @@ class Design(Strict):
     cross_gate: bool = False  # give cross-attention a learnt gate that starts at zero
     scaled_input: bool = False  # multiply the backbone's input by its number of blocks
     pixel_filter: bool = False  # sharpen the frames that the VAE's linear (PCA) path decodes; see `PixelFilter`
+    # These three are for the denoiser and the refiner, and `BackboneConfig` explains them.
+    pooled_text: bool = False
+    absolute_positions: bool = False
+    image_layers: bool = False
 
     @staticmethod
     def of(backbone: BackboneConfig, vae: VideoVAEConfig) -> "Design":
         """Return the design that a trained model's configs have."""
-        is_scaled = backbone.input_scale != 1
-        return Design(skip=backbone.skip, cross_gate=backbone.cross_gate, scaled_input=is_scaled, pixel_filter=vae.pixel_filter)
+        return Design(
+            skip=backbone.skip,
+            cross_gate=backbone.cross_gate,
+            scaled_input=backbone.input_scale != 1,
+            pixel_filter=vae.pixel_filter,
+            **{name: getattr(backbone, name) for name in VIDEO_FIELDS},
+        )
 
     def backbone(self, config: BackboneConfig) -> BackboneConfig:
-        """Return a backbone's config with this design applied."""
+        """Return a backbone's config with what this design says of video and audio alike."""
         scale = config.attention_blocks + config.convolution_blocks if self.scaled_input else 1
         return replace(config, skip=self.skip, cross_gate=self.cross_gate, input_scale=float(scale))
+
+    def video_backbone(self, config: BackboneConfig) -> BackboneConfig:
+        """Return the config of a denoiser or a refiner with this design applied."""
+        return replace(self.backbone(config), **self.model_dump(include=VIDEO_FIELDS))
 
     def vae(self, config: VideoVAEConfig) -> VideoVAEConfig:
         """Return a VAE's config with this design applied."""
         return replace(config, pixel_filter=self.pixel_filter)
 
 
-RECOMMENDED = Design(skip=1.0, cross_gate=True, scaled_input=True, pixel_filter=True)
+class Dimensions(Strict):
+    """Holds the dimensions of the denoiser and the refiner."""
+
+    width: PositiveInt
+    heads: PositiveInt
+    attention_blocks: int = Field(ge=2)
+    convolution_blocks: NonNegativeInt
+
+    @staticmethod
+    def of(backbone: BackboneConfig) -> "Dimensions":
+        return Dimensions(**{name: getattr(backbone, name) for name in Dimensions.model_fields})
+
+    @model_validator(mode="after")
+    def _has_whole_heads(self) -> Self:
+        if self.width % (HEAD_WIDTH_MULTIPLE * self.heads):
+            multiple = HEAD_WIDTH_MULTIPLE * self.heads
+            raise ValueError(f"dimensions.width must be a multiple of {multiple} for {self.heads} heads, got {self.width}; change either")
+        return self
+
+
+RECOMMENDED = Design(
+    skip=1.0, cross_gate=True, scaled_input=True, pixel_filter=True, pooled_text=True, absolute_positions=True, image_layers=True
+)

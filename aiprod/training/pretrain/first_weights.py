@@ -5,7 +5,7 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import Any
 
-from aiprod.training.pretrain.design import Design
+from aiprod.training.pretrain.design import Design, Dimensions
 from aiprod.training.pretrain.parts import CAMERA_PARTS, OPTIONAL_CONTROLS, PARTS
 from aiprod.training.pretrain.recipe import ModelRecipe
 from aiprod.training.pretrain.sizes import SIZES
@@ -30,6 +30,7 @@ def fields_of_model(folder: Path) -> dict[str, Any]:
         "design": _design_of(folder).model_dump(),
         "refinement_sigmas": list(model.refinement_sigmas),
         "patch": _backbone_of(folder).patch,
+        "dimensions": Dimensions.of(_backbone_of(folder)).model_dump(),
         "text_encoder": str(folder.absolute()),
     }
 
@@ -46,11 +47,11 @@ def check_fits(recipe: ModelRecipe, folder: Path) -> None:
     backbone = _backbone_of(folder)
     if backbone == recipe.preset.backbone:
         return
-    # The values of --new-model are the names in SIZES. Suggest the name whose backbone is as wide as the finished model's.
-    size = next((name for name, size in SIZES.items() if size.backbone.width == backbone.width), recipe.new_model)
+    # The values of --new-model are the names in SIZES. Suggest the name whose latents are the finished model's.
+    size = next((name for name, size in SIZES.items() if size.backbone.latent_channels == backbone.latent_channels), recipe.new_model)
     raise InvalidRequestError(
         f"--weights {folder} has other networks than --new-model {recipe.new_model} with patch {recipe.patch}; name --new-model {size}, "
-        "and leave patch out",
+        "and leave patch and dimensions out",
         field="weights",
     )
 

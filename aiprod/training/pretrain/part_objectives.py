@@ -138,7 +138,12 @@ class PartObjectives:
             (SpanPool(FULL_VIEW, full, rows=max(rows // FULL_RESOLUTION_TOKEN_FACTOR, 1)), full_fraction),
         ]
         source = SpanSource(stores, pools, self._validation_spans, CAPTION_DROPOUT, made.accumulation)
-        return FlowObjective(made, workspace, source, self._prompts(workspace, [*trained, *full], learns=part != "refinement"))
+        objective = FlowObjective(made, workspace, source, self._prompts(workspace, [*trained, *full], learns=part != "refinement"))
+        if objective.model.image is not None and made.start_from is None:
+            code = load_model(VideoVAE, VideoVAEConfig, workspace.weights / "vae").linear
+            assert code is not None, "the VAE of every size has one"
+            objective.model.image.set_code(code)
+        return objective
 
     def _upsampler(self, part: str, made: Any, workspace: Workspace) -> Trainable:
         vae = load_model(VideoVAE, VideoVAEConfig, workspace.weights / "vae").to(self._device)

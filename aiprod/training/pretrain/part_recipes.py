@@ -27,7 +27,7 @@ from aiprod_components.models.tiny_decoder_file import TinyDecoderConfig
 # The probabilities that training gives the denoiser clean frames as conditioning. The frames are the first latent frame
 # (`first`), the first two to four latent frames (`beginning`), or one to three keyframes (`stills`).
 CONDITIONING_PROBABILITIES = ConditioningProbabilities(first=0.15, beginning=0.15, stills=0.2)
-# Regex for the layers of a LoRA that covers the whole transformer. `leave` is the name of the transformer's output layer.
+# Regex for the layers of a LoRA that covers the whole transformer. `leave` is the name of its output layers.
 ALL_LAYERS = "attention|feed_forward|convolution|leave"
 # The VAE has a "linear code": a PCA of pixel blocks, to which the VAE's layers add a correction. The PCA is fitted
 # before training, on at most this many crops of clips.

@@ -50,7 +50,7 @@ from aiprod_components.hub.repositories import pinned
 from aiprod_components.models.aiprod_v2.text_encoder import frozen_config
 
 # The recipe's fields that cannot change once a run has begun, since all parts depend on them.
-FIXED_FIELDS = ("new_model", "weights", "text_encoder", "size", "patch", "design", "seed", "sound", "time")
+FIXED_FIELDS = ("new_model", "weights", "text_encoder", "size", "patch", "design", "dimensions", "seed", "sound", "time")
 # The parts that are trained on videos together with their captions.
 CAPTIONED_PARTS = {name for name, part in PARTS.items() if part.network in ("denoiser", "refiner") or part.network.startswith("loras/")}
 GONE_REASON = "is gone"  # the reason that is recorded for a validation clip that is no longer in the dataset

@@ -12,7 +12,8 @@ from pydantic import Field, PositiveFloat, PositiveInt, model_validator
 
 from aiprod.training.engine.devices import machine_defaults
 from aiprod.training.engine.trackers import TrackerName
-from aiprod.training.pretrain.design import RECOMMENDED, Design
+from aiprod.training.objectives.backbones import NoiseLevels
+from aiprod.training.pretrain.design import RECOMMENDED, Design, Dimensions
 from aiprod.training.pretrain.parts import CAMERA_PARTS, PARTS, REQUIRED
 from aiprod.training.pretrain.sizes import SIZES, Size, SizeName
 from aiprod.training.pretrain.times import parse_duration
@@ -35,6 +36,19 @@ FIRST_SIGMA_FACTORS = (0.75, 1.25)
 # This maps each of them to the recipe's field that names its estimator. The server has an argument of the same name.
 ESTIMATORS = {"depth": "depth_estimator", "pose": "pose_estimator"}
 PATH_FIELDS = ("data", "output", "weights", "held_out", "i3d", "alexnet")  # the recipe's fields that hold paths
+# What each size meant up to format 6, whose recipes lack these fields.
+FORMAT_6_FIELDS: Mapping[str, dict[str, Any]] = {
+    name: {
+        "dimensions": dict(zip(Dimensions.model_fields, dimensions, strict=True)),
+        "noise_levels": dict(zip(NoiseLevels.model_fields, levels, strict=True)),
+        "full_fraction": full_fraction,
+    }
+    for name, dimensions, levels, full_fraction in (
+        ("tiny", (192, 4, 4, 1), (0.8, 1.5, 0.08), 0.4),
+        ("small", (384, 6, 10, 6), (1.5, 1.5, 0.05), 0.15),
+        ("specified", (768, 12, 30, 18), (2.05, 1.5, 0.05), 0.15),
+    )
+}
 
 
 class PartSettings(Strict):
@@ -71,6 +85,9 @@ class ModelRecipe(Strict):
     size: VideoSize
     patch: Literal[1, 2] = 2  # neighbouring latents of a row that the backbones merge into one token
     design: Design = Design()
+    dimensions: Dimensions
+    noise_levels: NoiseLevels  # of the denoiser in training
+    full_fraction: float = Field(ge=0, le=1)  # of the denoiser's batches, that have the full resolution
     refinement_sigmas: Sigmas | None = None  # the noise levels of stage 2 (None: those of the size's `model`)
     sound: bool = True
     phase_share: float = Field(default=0.5, ge=0, le=1)
@@ -95,6 +112,13 @@ class ModelRecipe(Strict):
     i3d: str | None = None  # file with I3D's weights, for FVD
     alexnet: str | None = None  # file with AlexNet's weights, for LPIPS
 
+    @model_validator(mode="before")
+    @classmethod
+    def _with_fields_of_its_time(cls, content: Any) -> Any:
+        """Add what a recipe of format 6 or earlier does not state."""
+        name = content.get("new_model") if isinstance(content, dict) else None
+        return FORMAT_6_FIELDS[name] | content if isinstance(name, str) and name in FORMAT_6_FIELDS else content
+
     @model_validator(mode="after")
     def _fits_the_latents(self) -> Self:
         for name, side in (("width", self.size.width), ("height", self.size.height)):
@@ -118,7 +142,7 @@ class ModelRecipe(Strict):
     @property
     def preset(self) -> Size:
         """The networks' configs and training defaults of the size `new_model`, adapted to this run's settings."""
-        return _adapted_preset(self.new_model, self.size, self.patch, self.design, self.refinement_sigmas)
+        return _adapted_preset(self)
 
     @property
     def estimators(self) -> dict[str, str]:
@@ -134,17 +158,21 @@ class ModelRecipe(Strict):
         return [name for name, part in PARTS.items() if name in self.parts and (self.sound or not part.is_audio)]
 
 
-def _adapted_preset(name: SizeName, video: VideoSize, patch: int, design: Design, sigmas: tuple[float, ...] | None) -> Size:
-    size = SIZES[name]
+def _adapted_preset(recipe: ModelRecipe) -> Size:
+    size = SIZES[recipe.new_model]
+    design = recipe.design
+    sigmas = recipe.refinement_sigmas
     if sigmas is not None:
         lowest, highest = (min(factor * sigmas[0], 1.0) for factor in FIRST_SIGMA_FACTORS)
         size = replace(size, drafts=size.drafts.model_copy(update={"lowest": lowest, "highest": highest}))
     return replace(
         size,
-        model=size.model.model_copy(update={"video": video, "refinement_sigmas": sigmas or size.model.refinement_sigmas}),
+        model=size.model.model_copy(update={"video": recipe.size, "refinement_sigmas": sigmas or size.model.refinement_sigmas}),
         vae=design.vae(size.vae),
-        backbone=design.backbone(replace(size.backbone, patch=patch)),
-        sound_stream=replace(size.sound_stream, sound=design.backbone(size.sound_stream.sound)),
+        backbone=design.video_backbone(replace(size.backbone, patch=recipe.patch, **recipe.dimensions.model_dump())),
+        sound_stream=replace(size.sound_stream, sound=design.backbone(size.sound_stream.sound), video_width=recipe.dimensions.width),
+        sigmas=recipe.noise_levels,
+        full_fraction=recipe.full_fraction,
     )
 
 
@@ -156,7 +184,11 @@ def default_fields(name: object, user_settings: Mapping[str, Any]) -> dict[str, 
     parts = {name: _default_settings(name, size) for name in REQUIRED}
     return {
         "size": size.model.video.model_dump(),
+        "patch": size.backbone.patch,
         "design": RECOMMENDED.model_dump(),
+        "dimensions": Dimensions.of(size.backbone).model_dump(),
+        "noise_levels": size.sigmas.model_dump(),
+        "full_fraction": size.full_fraction,
         "refinement_sigmas": list(size.refinement_sigmas),
         "max_spans": None,
         "parts": parts,
@@ -166,7 +198,8 @@ def default_fields(name: object, user_settings: Mapping[str, Any]) -> dict[str, 
 
 def _default_settings(name: str, size: Size) -> dict[str, Any]:
     part = PARTS[name]
-    return {"steps": size.steps[name], "batch": part.batch, "learning_rate": float(f"{part.learning_rate * size.rate_factor:.3g}")}
+    batch, rate = size.batches_and_rates.get(name, (part.batch, float(f"{part.learning_rate * size.rate_factor:.3g}")))
+    return {"steps": size.steps[name], "batch": batch, "learning_rate": rate}
 
 
 def apply_user_settings(fields: Mapping[str, Any], user_settings: Mapping[str, Any], *, chosen: Collection[str]) -> ModelRecipe:

@@ -5,7 +5,7 @@ training steps of each part. A "part" is trained on its own: a network such as t
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Literal
 
 from aiprod.training.objectives.backbones import NoiseLevels
@@ -67,6 +67,7 @@ class Size:
     camera_spans: int  # max spans for a camera LoRA; with only a few spans, it would learn their content instead of the camera's move
     # The noise levels of stage 2 for a new run. They override the levels in `model` and `drafts`.
     refinement_sigmas: tuple[float, ...] = (0.4, 0.3, 0.21, 0.13, 0.06, 0.0)
+    batches_and_rates: Mapping[str, tuple[int, float]] = field(default_factory=dict[str, tuple[int, float]])  # instead of `parts.py`'s
 
     def spans_of(self, part: str) -> int:
         """Return the max number of spans that a control or camera LoRA is trained on."""
@@ -84,13 +85,13 @@ TINY = Size(
         distilled_sigmas=shifted_flow(8, shift=1.0),
     ),
     vae=VideoVAEConfig((8, 16, 32, 64), 64, attention_heads=4, attention_window=4, residual_blocks=(0, 1, 1, 1), linear_code=True),
-    backbone=replace(specified.BACKBONE, latent_channels=64, width=192, heads=4, attention_blocks=4, convolution_blocks=1),
+    backbone=replace(specified.BACKBONE, latent_channels=64, width=128, heads=2, attention_blocks=4, convolution_blocks=0, patch=1),
     upsampler=UpsamplerConfig(latent_channels=64, width=96, blocks=1, linear_map=True),
     audio_vae=AudioVAEConfig(sample_rate=16_000, window=512, hop=125, bands=64, latent_channels=32, width=128, halvings=3),
     vocoder=VocoderConfig(sample_rate=16_000, window=512, hop=125, bands=64, width=160, blocks=2),
     sound_stream=AudioStreamConfig(
         sound=BackboneConfig(latent_channels=32, width=96, heads=2, attention_blocks=2, convolution_blocks=0, periods=(0.125, 20.0)),
-        video_width=192,
+        video_width=128,
         bridge_width=64,
         lag=4.0,
     ),
@@ -98,10 +99,10 @@ TINY = Size(
     rate_factor=20.0,
     steps={
         "vae": 400,
-        "simple": 600,
-        "compound": 500,
-        "complex": 1400,
-        "edge_cases": 300,
+        "simple": 200,
+        "compound": 200,
+        "complex": 2200,
+        "edge_cases": 100,
         "refinement": 50,
         "upsampler": 1500,
         "refiner": 300,
@@ -119,15 +120,16 @@ TINY = Size(
     },
     vae_crop=Crop(num_frames=9, side=64),
     upsampler_crop=Crop(num_frames=5, side=128),
-    sigmas=NoiseLevels(mean=0.8, std=1.5, highest=0.08),
+    sigmas=NoiseLevels(mean=1.4, std=1.2, highest=0.04),
     drafts=Drafts(blur=0.05, lowest=0.08, highest=0.15),
     rank=32,
     trajectories=96,
-    full_fraction=0.4,
+    full_fraction=0.15,
     full_spans=2000,
     control_spans=32,
     camera_spans=1000,
     refinement_sigmas=(0.1, 0.05, 0.0),  # started at a higher level, this small refiner overlays a static texture
+    batches_and_rates={"simple": (24, 4e-3), "compound": (24, 4e-3), "complex": (24, 4e-3)},
 )
 
 SPECIFIED = Size(

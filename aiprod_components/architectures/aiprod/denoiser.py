@@ -28,6 +28,7 @@ from aiprod_components.families.options import FLOAT8
 from aiprod_components.kernels.fused import plain_forms
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.models.aiprod_v2.backbone import HybridBackbone
+from aiprod_components.models.aiprod_v2.image_layers import PEAK_BYTES_PER_LATENT
 from aiprod_components.stages.base import Progress, run_steps
 from aiprod_components.stages.block_cache import BlockResiduals, BlockRunner
 from aiprod_components.stages.draft_scores import choose_draft
@@ -59,7 +60,8 @@ class FlowStage(PreparesSampling):
             self._audio = load_audio_stream(family, audio_network, device=device)
         backbone = cast(HybridBackbone, fuser.model)
         self._patch = backbone.config.patch  # the size of the patch of latents that one token covers
-        self._token_bytes = count_token_bytes([backbone])  # for estimates of working memory
+        # For estimates of working memory. In a narrow backbone, the image layers need more than a block.
+        self._token_bytes = max(count_token_bytes([backbone]), backbone.config.image_layers * PEAK_BYTES_PER_LATENT)
         self._network = FlowNetwork(backbone, self._audio, grid=family.grid, device=device)
         self._loras = StageLoras(family, fuser)
         # Previews come from the tiny decoder if the model has one, and otherwise from its preview network.

@@ -126,7 +126,7 @@ TRAINING = Training[AiprodFamily](
         "attention": r"^attention_blocks\.\d+\.self_attention\.(qkv|out)$",
         "text": r"^attention_blocks\.\d+\.cross_attention\.(q|kv|out)$",
         "feed_forward": r"_blocks\.\d+\.feed_forward\.\d+$",
-        "convolution": r"^convolution_blocks\.\d+\.convolution$",
+        "convolution": r"^convolution_blocks\.\d+\.convolution$|^image\.convolutions\.\d+$",
     },
     network=AiprodNetwork,
     save=_save,

@@ -19,6 +19,7 @@ from aiprod_components.diffusion.conditioning import GuideTokens, pad_rows_to_pa
 from aiprod_components.kernels.attention import attention
 from aiprod_components.kernels.blocks import Rotation, added_and_modulated, added_and_normed, ended, modulated, normed_heads, rotated
 from aiprod_components.kernels.convolution import Conv3d
+from aiprod_components.models.aiprod_v2.image_layers import FEATURES, ImageLayers, PerLatent, StemOutputs
 from aiprod_components.models.configs import BackboneConfig
 
 # The device types on which Python can branch on a tensor's value cheaply. On a GPU, it would wait for all queued kernels.
@@ -26,6 +27,8 @@ SYNCHRONOUS_DEVICE_TYPES = ["cpu"]
 # On a GPU, prompts are padded to a multiple of this many tokens, because cuDNN's attention takes up to a second to
 # prepare each new length.
 PROMPT_MULTIPLE = 128
+# The waves of absolute positions, in half turns: per second, per frame height and per frame width.
+POSITION_FREQUENCIES = ((0.125, 0.25, 0.5, 1, 2, 4), (0.5, 1, 2, 3, 4, 8), (0.5, 1, 2, 3, 4, 8))
 
 
 @dataclass(frozen=True)
@@ -142,6 +145,22 @@ class Rotary(nn.Module):
         return torch.cos(angles), torch.sin(angles)
 
 
+class AbsolutePositions(nn.Module):
+    """Embeds each token's time, and its place as a fraction of the frame."""
+
+    frequencies: Tensor
+
+    def __init__(self, width: int) -> None:
+        super().__init__()
+        self.register_buffer("frequencies", math.pi * torch.tensor(POSITION_FREQUENCIES), persistent=False)
+        self.embed = nn.Linear(2 * self.frequencies.numel(), width)
+
+    def forward(self, positions: Float[Tensor, "B N 3"], size: Float[Tensor, "B 3"]) -> Float[Tensor, "B N W"]:
+        units = F.pad(size[:, None, :2], (1, 0), value=1.0)  # a second, the height and the width
+        angles = ((positions / units)[..., None] * self.frequencies).flatten(start_dim=2)
+        return self.embed(torch.cat([angles.sin(), angles.cos()], dim=-1))
+
+
 class SelfAttention(nn.Module):
     backend: str | None = None  # None: the fastest
 
@@ -211,7 +230,7 @@ class Prompt(NamedTuple):
 class BlockInputs(NamedTuple):
     """What all blocks of a pass get besides the tokens. `grid` is that of the patches, which cover `columns` latents.
 
-    `latents` are the values of the grid's tokens, where the backbone passes them on.
+    `latents` are the values of the grid's tokens, where the backbone passes them on. `stem` is for the image layers' head.
     """
 
     embedded: Float[Tensor, "B N W"]
@@ -221,9 +240,10 @@ class BlockInputs(NamedTuple):
     grid: tuple[int, int, int]
     columns: int
     latents: Float[Tensor, "B G C"] | None
+    stem: StemOutputs | None = None
 
     def select(self, rows: list[int]) -> "BlockInputs":
-        """Return the same for these rows of the batch."""
+        """Return what the blocks need for these rows of the batch."""
         cos, sin = self.rope
         embeds, mask = self.prompt
         return self._replace(
@@ -232,6 +252,7 @@ class BlockInputs(NamedTuple):
             rope=(cos[rows], sin[rows]),
             prompt=Prompt(embeds[rows], mask[rows]),
             latents=None if self.latents is None else self.latents[rows],
+            stem=None,
         )
 
 
@@ -300,9 +321,11 @@ class TimeEmbedding(nn.Module):
         self.size = nn.Sequential(nn.Linear(3 * self.features, width), nn.SiLU(), nn.Linear(width, width))
         self.to_modulation = nn.Linear(width, 6 * width)
 
-    def forward(self, sigmas: Tensor, size: Tensor) -> tuple[Tensor, Tensor]:
+    def forward(self, sigmas: Tensor, size: Tensor, pooled_text: Float[Tensor, "B W"] | None = None) -> tuple[Tensor, Tensor]:
         sized = self.size(self._waves(torch.log2(size) * 100).flatten(start_dim=1))
         embedded = F.silu(self.sigma(self._waves(sigmas * 1000)) + sized[:, None])
+        if pooled_text is not None:
+            embedded = embedded + pooled_text[:, None]
         return embedded, rearrange(self.to_modulation(embedded), "b n (six w) -> b n six w", six=6)
 
     def _waves(self, x: Tensor) -> Tensor:
@@ -334,6 +357,12 @@ class HybridBackbone(nn.Module):
         self.leave_modulation = nn.Linear(width, 2 * width)
         self.leave = nn.Linear(width, numbers)
         self.passed = nn.Linear(width, numbers) if config.passes_latents else None
+        self.pool = nn.Linear(config.text_width, width) if config.pooled_text else None
+        self.absolute = AbsolutePositions(width) if config.absolute_positions else None
+        self.image = ImageLayers(config.latent_channels, embedding_width=width) if config.image_layers else None
+        if config.image_layers:
+            self.from_stem = nn.Linear(config.patch * FEATURES, width, bias=False)
+            self.to_head = nn.Linear(width, config.patch * FEATURES, bias=False)
         # At first the prediction is zero, which keeps early training stable.
         for layer in filter(None, (self.time.to_modulation, self.leave_modulation, self.leave, self.passed)):
             nn.init.zeros_(layer.weight)
@@ -349,20 +378,40 @@ class HybridBackbone(nn.Module):
 
     def begin(self, tokens: Tokens, context: Context) -> tuple[Float[Tensor, "B N W"], BlockInputs]:
         """Return the tokens at the backbone's width, and what all blocks share."""
+        given = tokens
         columns = tokens.grid[2]
         tokens = merge_into_patches(tokens, self.config.patch)
         sigmas = tokens.sigmas[:, :: tokens.group]
         if sigmas.device.type in SYNCHRONOUS_DEVICE_TYPES and bool((sigmas == sigmas[:, :1]).all()):
             sigmas = sigmas[:, :1]  # without pins all tokens share a noise level, and what is made of it
-        embedded, time = self.time(sigmas, context.size)
+        embedded, time = self.time(sigmas, context.size, None if self.pool is None else self.pool(_mean_embeds(context)))
         prompt = Prompt(self.text(context.prompt_embeds), context.mask)
         if prompt.embeds.is_cuda:
             prompt = prompt.padded()
-        latents = None if self.passed is None else tokens.values[:, : math.prod(tokens.grid)]
+        size = math.prod(tokens.grid)
+        latents = None if self.passed is None else tokens.values[:, :size]
         x = self.enter(tokens.values)
+        if self.absolute is not None:
+            x = x + self.absolute(tokens.positions, context.size)
+        stem = None
+        if self.image is not None:
+            modulation = self._per_latent(self.image.modulation(embedded), tokens, columns=columns)
+            features, stem = self.image.stem(given.values[:, : math.prod(given.grid)].unflatten(1, given.grid), modulation)
+            in_rows = pad_rows_to_patches(features.flatten(1, 3), width=columns, patch=self.config.patch)
+            x = x + F.pad(self.from_stem(in_rows.reshape(len(x), size, -1)), (0, 0, 0, x.shape[1] - size))  # guides have no image
         if self.config.input_scale != 1:
             x = x * self.config.input_scale
-        return x, BlockInputs(embedded, time, self.rotary(tokens.positions), prompt, tokens.grid, columns, latents)
+        return x, BlockInputs(embedded, time, self.rotary(tokens.positions), prompt, tokens.grid, columns, latents, stem)
+
+    def _per_latent(self, by_group: Float[Tensor, "B G C"], tokens: Tokens, *, columns: int) -> PerLatent:
+        """Spread the values of groups of tokens over the grid of latents, with as few copies as broadcasting allows."""
+        frames, height, width = tokens.grid
+        if by_group.shape[1] == 1:
+            return by_group[:, :, None, None]
+        if tokens.group % (height * width) == 0:
+            return by_group.repeat_interleave(tokens.group // (height * width), dim=1)[:, :frames, None, None]
+        by_token = by_group.repeat_interleave(tokens.group, dim=1)[:, : frames * height * width].unflatten(1, tokens.grid)
+        return by_token.repeat_interleave(self.config.patch, dim=3)[:, :, :, :columns]
 
     def relate(self, index: int, x: Tensor, shared: BlockInputs, self_attention_scales: Float[Tensor, "B K"] | None = None) -> Tensor:
         """Apply one attention block."""
@@ -387,9 +436,22 @@ class HybridBackbone(nn.Module):
         groups = math.ceil(shared.embedded.shape[1] * size / x.shape[1])  # without those of guides
         embedded = shared.embedded[:, :groups]
         shift, scale = self.leave_modulation(embedded).chunk(2, dim=-1)
-        velocity = self.leave(modulated(x[:, :size], shift, scale))
+        normal = modulated(x[:, :size], shift, scale)
+        velocity = self.leave(normal)
         if self.passed is not None and shared.latents is not None:
             by_group = rearrange(shared.latents, "b (g n) c -> b g n c", g=groups) * self.passed(embedded)[:, :, None]
             velocity = velocity + rearrange(by_group, "b g n c -> b (g n) c")
-        rows = rearrange(velocity, "b (r w) (p c) -> b r (w p) c", w=shared.grid[2], p=self.config.patch)
-        return rearrange(rows[:, :, : shared.columns], "b r w c -> b (r w) c")
+        velocity = self._on_latents(velocity, shared)
+        if self.image is not None and shared.stem is not None:
+            velocity = velocity + self.image.head(self._on_latents(self.to_head(normal), shared), shared.stem)
+        return velocity.flatten(1, 3)
+
+    def _on_latents(self, by_token: Float[Tensor, "B N P"], shared: BlockInputs) -> Float[Tensor, "B T H W C"]:
+        """Divide the numbers of each token among its latents."""
+        frames, height, _ = shared.grid
+        return rearrange(by_token, "b (t h w) (p c) -> b t h (w p) c", t=frames, h=height, p=self.config.patch)[:, :, :, : shared.columns]
+
+
+def _mean_embeds(context: Context) -> Float[Tensor, "B E"]:
+    mask = context.mask[..., None]
+    return (context.prompt_embeds * mask).sum(dim=1) / mask.sum(dim=1).clamp(min=1)

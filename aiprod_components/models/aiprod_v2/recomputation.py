@@ -6,7 +6,6 @@ from functools import partial
 from typing import Any
 
 import torch
-from torch import Tensor
 from torch.utils.checkpoint import checkpoint
 
 from aiprod_components.models.aiprod_v2.backbone import HybridBackbone
@@ -19,8 +18,11 @@ def recompute_blocks(backbone: HybridBackbone, *, offloaded: bool = False) -> No
     """
     for block in (*backbone.attention_blocks, *backbone.convolution_blocks):
         block.forward = partial(_recomputed, block.forward, offloaded)
+    if (image := backbone.image) is not None:
+        image.stem = partial(_recomputed, image.stem, offloaded)
+        image.head = partial(_recomputed, image.head, offloaded)
 
 
-def _recomputed(forward: Callable[..., Tensor], offloaded: bool, *inputs: Any) -> Any:
+def _recomputed(forward: Callable[..., Any], offloaded: bool, *inputs: Any) -> Any:
     with torch.autograd.graph.save_on_cpu() if offloaded else nullcontext():
         return checkpoint(forward, *inputs, use_reentrant=False)

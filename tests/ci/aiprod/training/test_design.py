@@ -7,6 +7,7 @@ import pytest
 import torch
 import torch.nn.functional as F
 
+from aiprod.training.estimate.steps import forward_flops
 from aiprod.training.objectives.backbones import make_tokens
 from aiprod.training.objectives.prompts import context_of
 from aiprod.training.pretrain.recipe import ModelRecipe
@@ -23,7 +24,8 @@ VIDEO = VideoShape(5, 64, 64, 24.0)
 
 def released(recipe):
     """Return the recipe as 0.3.0 has written it."""
-    return ModelRecipe.model_validate(recipe.model_dump(exclude={"design", "refinement_sigmas", "depth_estimator", "pose_estimator"}))
+    later = {"design", "dimensions", "noise_levels", "full_fraction", "refinement_sigmas", "depth_estimator", "pose_estimator"}
+    return ModelRecipe.model_validate(recipe.model_dump(exclude=later))
 
 
 def share_of_input(config):
@@ -46,6 +48,18 @@ def test_a_released_run_keeps_its_networks_and_its_stage_2():
     size = released(new_recipe("specified")).preset
     assert (size.backbone, size.vae, size.sound_stream) == (specified.BACKBONE, specified.VAE, specified.AUDIO_STREAM)
     assert (size.model.refinement_sigmas, size.drafts.lowest) == ((0.909375, 0.725, 0.421875, 0.0), 0.7)
+
+
+def test_a_released_tiny_run_keeps_its_dimensions_and_its_noise_levels():
+    size = released(new_recipe("tiny")).preset
+    assert (size.backbone.width, size.backbone.heads, size.backbone.convolution_blocks, size.sound_stream.video_width) == (192, 4, 1, 192)
+    assert (size.sigmas.mean, size.sigmas.std, size.full_fraction, size.backbone.image_layers) == (0.8, 1.5, 0.4, False)
+
+
+@pytest.mark.parametrize("name", ["small", "specified"])
+def test_the_design_adds_at_most_a_twentieth_to_a_pass(name):
+    recipe = new_recipe(name)
+    assert 1 < forward_flops(recipe, is_half=True) / forward_flops(released(recipe), is_half=True) < 1.05
 
 
 @pytest.mark.parametrize("name", SIZES)
