@@ -165,12 +165,16 @@ def _adapted_preset(recipe: ModelRecipe) -> Size:
     if sigmas is not None:
         lowest, highest = (min(factor * sigmas[0], 1.0) for factor in FIRST_SIGMA_FACTORS)
         size = replace(size, drafts=size.drafts.model_copy(update={"lowest": lowest, "highest": highest}))
+    # Each of the audio's blocks runs beside one of the video's.
+    sound = replace(
+        size.sound_stream.sound, attention_blocks=min(size.sound_stream.sound.attention_blocks, recipe.dimensions.attention_blocks)
+    )
     return replace(
         size,
         model=size.model.model_copy(update={"video": recipe.size, "refinement_sigmas": sigmas or size.model.refinement_sigmas}),
         vae=design.vae(size.vae),
         backbone=design.video_backbone(replace(size.backbone, patch=recipe.patch, **recipe.dimensions.model_dump())),
-        sound_stream=replace(size.sound_stream, sound=design.backbone(size.sound_stream.sound), video_width=recipe.dimensions.width),
+        sound_stream=replace(size.sound_stream, sound=design.backbone(sound), video_width=recipe.dimensions.width),
         sigmas=recipe.noise_levels,
         full_fraction=recipe.full_fraction,
     )

@@ -18,7 +18,8 @@ def recompute_blocks(backbone: HybridBackbone, *, offloaded: bool = False) -> No
     """
     for block in (*backbone.attention_blocks, *backbone.convolution_blocks):
         block.forward = partial(_recomputed, block.forward, offloaded)
-    if (image := backbone.image) is not None:
+    image: Any = backbone.image
+    if image is not None:
         image.stem = partial(_recomputed, image.stem, offloaded)
         image.head = partial(_recomputed, image.head, offloaded)
 

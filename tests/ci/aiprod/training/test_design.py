@@ -12,6 +12,7 @@ from aiprod.training.objectives.backbones import make_tokens
 from aiprod.training.objectives.prompts import context_of
 from aiprod.training.pretrain.recipe import ModelRecipe
 from aiprod.training.pretrain.sizes import SIZES
+from aiprod_components.errors import InvalidRequestError
 from aiprod_components.models.aiprod_v2 import specified
 from aiprod_components.models.aiprod_v2.backbone import HybridBackbone
 from aiprod_components.models.aiprod_v2.builder import random_network
@@ -54,6 +55,17 @@ def test_a_released_tiny_run_keeps_its_dimensions_and_its_noise_levels():
     size = released(new_recipe("tiny")).preset
     assert (size.backbone.width, size.backbone.heads, size.backbone.convolution_blocks, size.sound_stream.video_width) == (192, 4, 1, 192)
     assert (size.sigmas.mean, size.sigmas.std, size.full_fraction, size.backbone.image_layers) == (0.8, 1.5, 0.4, False)
+
+
+def test_the_audio_follows_the_users_dimensions():
+    size = new_recipe("small", dimensions={"width": 96, "attention_blocks": 3}).preset
+    assert (size.backbone.width, size.backbone.heads, size.backbone.input_scale) == (96, 6, 3 + 6)
+    assert (size.sound_stream.video_width, size.sound_stream.sound.attention_blocks) == (96, 3)
+
+
+def test_a_width_that_the_heads_cannot_divide_is_refused():
+    with pytest.raises(InvalidRequestError, match="width must be a multiple of 16 for 2 heads, got 100"):
+        new_recipe("tiny", dimensions={"width": 100})
 
 
 @pytest.mark.parametrize("name", ["small", "specified"])
