@@ -80,7 +80,7 @@ def load_model[M: nn.Module](model_class: type[M], config_class: type, path: Pat
     description = path.with_suffix(".json")
     for file in (weights, description):
         if not is_file(file):
-            raise CheckpointError(f"{file} does not exist; train it with `python -m aiprod.training.miniature` or name another folder")
+            raise CheckpointError(f"{file} does not exist; train it by resuming its run with `aiprod train RUN`, or name another folder")
     config = read_config(config_class, description)
     with _SkipRandomInit():
         model = model_class(config)
