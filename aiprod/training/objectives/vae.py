@@ -24,8 +24,12 @@ RIDGE = 1e-4  # the L2 penalty of the ridge regression that fits the linear code
 # After training, the latents' mean and standard deviation are measured, to normalize the latents. The measurement takes only
 # every nth batch, because consecutive batches share clips.
 STATISTICS_STRIDE = 4
-# The lower limit of a principal component's standard deviation. With simple clips, many components are nearly zero.
-MIN_COMPONENT_DEVIATION = 1e-2
+# A linear code's latents are divided twice by what was measured on some clips, and on flat clips both measures are nearly zero.
+# Any other frame, such as a held-out clip or a control's edges, would then overflow FP16, in which latents are cached.
+# With these lower limits, no block of 4 x 16 x 16 pixels gives a latent above 2 * sqrt(3072) / (0.1 * 0.5), which is 2,217.
+MIN_COMPONENT_SCALE = 0.1
+MIN_LATENT_DEVIATION = 0.5  # `_fit` gives the latents of varied clips a deviation of 1
+MIN_CHANNEL_DEVIATION = 1e-2  # for a VAE without a linear code, whose channels may stay unused
 
 
 class VAERecipe(BaseRecipe):
@@ -74,10 +78,10 @@ class VAEObjective(Objective[VAERecipe, VideoVAE]):
             latents = self._latents_for_statistics()
             self.model.mean.copy_(latents.mean(dim=1))
             deviations = latents.std(dim=1)
-            # One scale keeps what `_fit` has chosen for the channels of a linear code.
-            self.model.std.copy_(
-                deviations if self.model.linear is None else deviations.square().mean().sqrt().clamp(min=MIN_COMPONENT_DEVIATION)
-            )
+            if self.model.linear is None:
+                self.model.std.copy_(deviations.clamp(min=MIN_CHANNEL_DEVIATION))
+            else:  # one scale keeps what `_fit` has chosen for the channels
+                self.model.std.copy_(deviations.square().mean().sqrt().clamp(min=MIN_LATENT_DEVIATION))
         super().finish()
 
     def _errors(self, frames: Tensor, *, seed: int) -> dict[str, Tensor]:
@@ -120,8 +124,7 @@ class VAEObjective(Objective[VAERecipe, VideoVAE]):
 
         blocks = (moving(code.blocks_of(frames)) for frames in batches())
         centre, directions, deviations = principal_components(blocks, count=self.recipe.model.latent_channels)
-        deviations = deviations.clamp(min=MIN_COMPONENT_DEVIATION)
         code.centre.copy_(centre)
-        code.basis.copy_(directions / (deviations * deviations.mean()).sqrt())
+        code.basis.copy_(directions / (deviations * deviations.mean()).sqrt().clamp(min=MIN_COMPONENT_SCALE))
         pairs = ((with_neighbours(code.encode(frames)), code.blocks_of(frames) - code.centre) for frames in batches())
         code.synthesis.copy_(fit_linear_map(((moving(codes), moving(wanted)) for codes, wanted in pairs), ridge=RIDGE))

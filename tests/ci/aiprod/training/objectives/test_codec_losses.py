@@ -55,6 +55,18 @@ def test_a_finished_vae_normalizes_each_channel_of_its_latents(name, tmp_path):
     assert (by_channel.std(dim=1) - 1).abs().max() < 0.05
 
 
+@pytest.mark.parametrize("colour", [(0, 0, 0), (200, 30, 30)], ids=["black", "red"])
+@torch.no_grad()
+def test_a_vae_of_flat_clips_encodes_other_frames_within_the_range_of_fp16(colour, tmp_path):
+    flat = torch.tensor(colour, dtype=torch.uint8).expand_as(PIXELS)
+    objective = known.vae(tmp_path, flat, model=replace(known.CONFIGS["vae"], linear_code=True))
+    objective.prepare()
+    objective.finish()
+    others = torch.cat([PIXELS, 255 - flat]).movedim(-1, 1) / 255
+    latents = make_family("aiprod", weights=str(tmp_path)).load("vae").encode(others)
+    assert latents.abs().max() < 2300  # the bound that follows from the lower limits of the two scales
+
+
 @pytest.mark.parametrize("make", [oracles.upsampler, oracles.vocoder])
 def test_inputs_get_the_recipes_noise_anew_in_each_step(make, tiny):
     objective = make(tiny)
