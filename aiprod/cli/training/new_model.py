@@ -150,10 +150,12 @@ def _show_model_plan(run: "ModelRun", *, workers: int, is_for_this_machine: bool
 def _print_outcome(run: "ModelRun", *, missing: Sequence[str]) -> None:
     from aiprod.training.finetune.report import report_path
     from aiprod.training.model_upload import MODEL_CARD_FILE
+    from aiprod.training.pretrain.model_folder import ModelFolder
 
     if not missing:
         err.say(f"{run.output} is ready; {report_path(run.folder)} shows its figures and videos")
         err.say(f"serve it with: aiprod serve {shlex.quote(str(run.output))}")
         return
-    lacking = f"{run.output} stays as it was, since its successor" if (run.output / MODEL_CARD_FILE).is_file() else run.output
+    is_unchanged = (run.output / MODEL_CARD_FILE).is_file() or ModelFolder(run.output, run.progress).orphaned_files()
+    lacking = f"{run.output} stays as it was, since its successor" if is_unchanged else run.output
     warn(f"{lacking} lacks {', '.join(missing)}; train them with: aiprod train {shlex.quote(str(run.folder))}")

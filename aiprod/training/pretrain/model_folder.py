@@ -23,6 +23,7 @@ from aiprod_components.files.user_files import PARTIAL_FILE_NAME, remove_partial
 # Glob patterns of the folders in which parts have saved weights, relative to the run's folder (see `progress.py`).
 # `PART/round-2` is a part's second round of training. `SET_ASIDE_FOLDER` holds parts that were started over.
 ROUND_FOLDER_GLOBS = ("*", "*/round-*", f"{SET_ASIDE_FOLDER}/*/*", f"{SET_ASIDE_FOLDER}/*/*/round-*")
+NETWORK_ENDINGS = (".safetensors", ".json")  # of a network's weights and of its config
 
 
 def files_in(folders: Iterable[Path]) -> dict[Path, Path]:
@@ -36,7 +37,7 @@ def link_all(folders: Iterable[Path], model: Path) -> None:
     for path, file in files_in([model]).items():
         # A file is outdated if it differs from the file with the same relative path in `folders`.
         # If `folders` have no such file, only weights and JSON files count as outdated.
-        is_outdated = not filecmp.cmp(files[path], file) if path in files else path.suffix in (".safetensors", ".json")
+        is_outdated = not filecmp.cmp(files[path], file) if path in files else path.suffix in NETWORK_ENDINGS
         if is_outdated or PARTIAL_FILE_NAME.fullmatch(path.name):
             file.unlink()
     for path, file in files.items():
@@ -106,6 +107,11 @@ class ModelFolder:
             levels = {"refinement_sigmas": json.loads(files[MODEL_FILE].read_bytes())["refinement_sigmas"]}
             write_file(self._output / MODEL_FILE, json.dumps(json.loads((self._output / MODEL_FILE).read_bytes()) | levels, indent=2))
         self._record_digests({name: digest_of_file(file) for name, file in files.items()})
+
+    def orphaned_files(self) -> list[str]:
+        """Return the installed files of networks that the run has set aside, and has not trained again yet."""
+        orphans = (name for name in self._digests if name.endswith(NETWORK_ENDINGS) and not exists(self._progress.model / name))
+        return [name for name in orphans if name != MAGNITUDES_FILE and exists(self._output / name) and not self.is_foreign(name)]
 
     def remove(self, names: Iterable[str]) -> None:
         """Delete those of these files that are the run's own."""

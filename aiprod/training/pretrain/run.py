@@ -3,7 +3,8 @@
 A part is one network or training phase. A round is one stretch of training for a part. A part gets another round if,
 for example, the recipe's steps were raised.
 
-If the output folder already holds a finished model, that model is replaced only after all parts have ended.
+If the output folder already holds a finished model, that model is replaced only after all parts have ended. An unfinished
+model is replaced after each part, unless it would lose a network.
 """
 
 import shutil
@@ -27,7 +28,7 @@ from aiprod.training.objectives.flow import FlowObjective
 from aiprod.training.pretrain.first_weights import copy_model
 from aiprod.training.pretrain.footage import pick_varied_spans
 from aiprod.training.pretrain.model_card import make_model_card
-from aiprod.training.pretrain.model_folder import ModelFolder, files_in, link_all
+from aiprod.training.pretrain.model_folder import ModelFolder, link_all
 from aiprod.training.pretrain.part_objectives import PartObjectives
 from aiprod.training.pretrain.parts import PARTS, PHASES
 from aiprod.training.pretrain.planner import ModelRun, record_run
@@ -82,7 +83,6 @@ def _record_start(run: ModelRun, watcher: Watcher) -> None:
         (run.folder / INITIAL_WEIGHTS_FOLDER / RESULT_FILE).unlink(missing_ok=True)  # this file marks these weights as complete
         for folder in (*(run.folder / CACHE_FOLDER / name for name in CACHE_SUBFOLDERS), progress.weights_of(INITIAL_WEIGHTS_FOLDER)):
             shutil.rmtree(folder, ignore_errors=True)
-    weights_before = files_in(progress.latest_weights())
     # `run.outdated` lists the parts that must start over. `run.named` lists the parts that the user chose with --part.
     if run.outdated:
         moved_to = progress.set_aside(run.outdated, named=run.named)
@@ -90,12 +90,7 @@ def _record_start(run: ModelRun, watcher: Watcher) -> None:
     for change in record_run(run):
         watcher.say(change)
     _write_first_weights(run)
-    output = ModelFolder(run.output, progress)
-    output.adopt()  # creates the output's record of file digests, if it is missing
-    # An unfinished output may hold weights of the parts that were just moved aside. Delete those weights.
-    if not _is_finished(run.output):
-        moved_aside = weights_before.keys() - files_in(progress.latest_weights()).keys()
-        output.remove(name.as_posix() for name in moved_aside)
+    ModelFolder(run.output, progress).adopt()  # creates the output's record of file digests, if it is missing
 
 
 def _parts_to_train(run: ModelRun, watcher: Watcher) -> Generator[PartToTrain]:
@@ -119,10 +114,18 @@ def _parts_to_train(run: ModelRun, watcher: Watcher) -> Generator[PartToTrain]:
                 )
         if is_rank_zero() and not progress.rounds_left(recipe):
             _write_magnitudes(run, watcher)
-            ModelFolder(run.output, progress).install()
+            _install_finished(run)
             quality = measure_quality(run, objectives.reader, watcher)
             write_report(run, quality)
             _write_model_card(run, quality, watcher)
+
+
+def _install_finished(run: ModelRun) -> None:
+    """Copy the finished model into the output folder."""
+    output = ModelFolder(run.output, run.progress)
+    output.install()
+    if not _is_finished(run.output):  # a part that was set aside and then given up does not fit the new networks
+        output.remove(output.orphaned_files())
 
 
 def _write_magnitudes(run: ModelRun, watcher: Watcher) -> None:
@@ -187,7 +190,9 @@ def _gather_weights(run: ModelRun) -> None:
         if not exists(run.output / MODEL_FILE):  # first, since a later start knows the folder as its own by it
             run.output.mkdir(parents=True, exist_ok=True)
             write_file(run.output / MODEL_FILE, (run.progress.model / MODEL_FILE).read_bytes())
-        ModelFolder(run.output, run.progress).install()
+        output = ModelFolder(run.output, run.progress)
+        if not output.orphaned_files():  # they work only with the old networks, and the folder may not serve without them
+            output.install()
 
 
 def _train_round(run: ModelRun, left: Round, objectives: PartObjectives, watcher: Watcher, observer: Observer, bar: ProgressBar) -> None:

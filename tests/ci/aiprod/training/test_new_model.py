@@ -278,6 +278,18 @@ def test_a_part_that_begins_anew_is_set_aside_and_the_model_stays_until_its_succ
     assert plan(copied.run, {}, folder=None).parts_to_train == ["refiner"]
 
 
+def test_an_unfinished_model_serves_until_each_network_has_a_successor_on_the_new_vae(footage, t5, tmp_path):
+    model, folder = tmp_path / "model", tmp_path / "run"
+    train(footage, quick_wishes(t5, model), folder=folder, parts=("vae", "simple"))
+    before = weights_in(model)
+    result = run("train", str(folder), "--part", "vae", "--anew", "vae.learning_rate=0.01")
+    assert "stays as it was, since its successor lacks simple" in result.stderr, result.output
+    assert weights_in(model) == before
+    train(folder, {}, folder=None, parts=("simple",))
+    assert weights_in(model) == weights_in(folder / "model")
+    assert weights_in(model)["vae.safetensors"] != before["vae.safetensors"]
+
+
 def test_a_command_with_anew_that_is_repeated_after_a_crash_resumes(copied):
     def planned():
         return plan_model(copied.run, {"save_every_seconds": 1e-9}, parts=["vocoder"], folder=None, watcher=Watching(), anew=True)
