@@ -81,7 +81,7 @@ class Objective[R: BaseRecipe, M: nn.Module]:
     """Holds a network, computes its loss, and writes the trained weights.
 
     Several ranks divide the batches of a step among them, and rank 0 writes the result. At each checkpoint, rank 0
-    calls `on_checkpoint` with the step, without gradients and with the EMA weights in place.
+    calls `on_checkpoint` with the step, without gradients and with the EMA weights in place. It returns further metrics to log.
 
     An objective whose batches take much CPU time gets them from its `prefetcher`, with `prefetch_threads` threads.
     The default is no threads, since the miniature's sources use the device.
@@ -95,7 +95,7 @@ class Objective[R: BaseRecipe, M: nn.Module]:
         self.recipe = recipe
         self.workspace = workspace
         self.device = torch.device(recipe.device)
-        self.on_checkpoint: Callable[[int], None] = lambda step: None
+        self.on_checkpoint: Callable[[int], StepMetrics] = lambda step: {}
         set_threads(recipe.threads)
         torch.manual_seed(recipe.seed)
 
@@ -203,9 +203,9 @@ class Objective[R: BaseRecipe, M: nn.Module]:
         def evaluate() -> StepMetrics:
             with torch.no_grad(), autocast(recipe.device, loop.dtype):
                 metrics = {name: value.item() for name, value in self.held_out().items()}
-                self.on_checkpoint(loop.step)
-            if metrics:
-                loop.log(metrics)
+                logged = metrics | self.on_checkpoint(loop.step)
+            if logged:
+                loop.log(logged)
             return metrics
 
         def watch_step(step: int, _: StepMetrics | None) -> None:

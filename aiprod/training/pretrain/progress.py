@@ -10,7 +10,7 @@ A round is one stretch of training of a part. A part that has ended gets another
 """
 
 import shutil
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from itertools import count, takewhile
 from math import ceil
@@ -129,8 +129,11 @@ class Progress:
 
     def latest_weights(self) -> list[Path]:
         """Return the folders of weights of all rounds that have ended, the latest last."""
-        folders = [folder for part in (INITIAL_WEIGHTS_FOLDER, *PARTS) for folder in self._ended(part)]
-        return [folder / WEIGHTS_FOLDER for folder in sorted(folders, key=lambda folder: _read_result(folder).serial)]
+        return [folder / WEIGHTS_FOLDER for folder in self.ended_rounds((INITIAL_WEIGHTS_FOLDER, *PARTS))]
+
+    def ended_rounds(self, parts: Iterable[str]) -> list[Path]:
+        """Return the folders of these parts' rounds that have ended, the latest last."""
+        return sorted((folder for part in parts for folder in self._ended(part)), key=lambda folder: _read_result(folder).serial)
 
     def end(self, folder: Path, result: Result) -> None:
         """Note that the round in a folder has ended, and free the disk of all that only resuming it needs."""

@@ -9,7 +9,8 @@ from pathlib import Path
 from aiprod.training.data.files import printable_name
 from aiprod.training.engine.loop import LOG_FILE, read_log
 from aiprod.training.finetune.report import PAGE, curve_html, save_report, video_html
-from aiprod.training.pretrain.parts import PARTS
+from aiprod.training.pretrain.caption_gain import NOISE_LEVEL, first_judged_step, learning_warning, read_caption_gains
+from aiprod.training.pretrain.parts import PARTS, PHASES
 from aiprod.training.pretrain.planner import ModelRun
 from aiprod.training.pretrain.progress import SAMPLES_FOLDER
 from aiprod.training.pretrain.quality import Quality
@@ -32,11 +33,12 @@ def write_report(run: ModelRun, quality: Quality | None = None) -> None:
         for number, folder in enumerate(progress.folders_of(part), 1)
     }
     samples = [_round_samples(folder, title, below=run.folder) for folder, title in rounds.items()]
+    curves = [_curves(folder, title) for folder, title in rounds.items()]
     page = PAGE.format(
         title=escape(printable_name(run.output.name)),
         summary=escape(f"{recipe.preset.model.title}, {recipe.video.describe()}, from {printable_name(recipe.data)}"),
         # `filter` drops the table of metrics while that table is empty, which it is until the VAE is trained.
-        curves="\n".join([*map(_html, filter(None, tables)), *(_curves(folder, title) for folder, title in rounds.items())]),
+        curves="\n".join([_caption_gain(run), *map(_html, filter(None, tables)), *curves]),
         samples="\n".join(["" if quality is None else _final_samples(run), *samples]),
     )
     save_report(page, run.folder)
@@ -46,6 +48,25 @@ def _html(table: Table) -> str:
     head, *rows = table
     lines = ["".join(f"<th>{escape(cell)}" for cell in head), *("".join(f"<td>{escape(cell)}" for cell in row) for row in rows)]
     return "<table>" + "".join(f"<tr>{line}" for line in lines) + "</table>"
+
+
+def _caption_gain(run: ModelRun) -> str:
+    """Return the HTML that says whether the denoiser follows captions, with the curve of all phases."""
+    gains = read_caption_gains(run.progress)
+    if not gains:
+        reason = "It is measured while the denoiser trains, on clips whose captions differ."
+        return f"<p>There is no caption gain to show. {reason}</p>" if any(map(run.progress.has_ended, PHASES)) else ""
+    last = gains[-1]
+    sentences = [
+        f"Caption gain after {last.step} steps: {last.describe()}.",
+        f"That is how much lower the error on held-out clips is with their own captions than with others, at noise level {NOISE_LEVEL}.",
+    ]
+    if last.step < (judged := first_judged_step(run.recipe)):
+        sentences.append(f"It may stay near zero until step {judged}.")
+    warning = learning_warning(last, run.recipe)
+    alert = "" if warning is None else f'<p role="alert"><strong>Warning: {escape(warning)}.</strong></p>'
+    curve = curve_html("caption gain in %, all phases", [(each.step, 100 * each.gain) for each in gains])
+    return f"{alert}<p>{escape(' '.join(sentences))}</p>{curve}"
 
 
 def _curves(folder: Path, title: str) -> str:

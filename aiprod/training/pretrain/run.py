@@ -18,13 +18,14 @@ from pathlib import Path
 import torch
 
 from aiprod.training.engine.checkpoints import list_checkpoints
-from aiprod.training.engine.loop import Observer
+from aiprod.training.engine.loop import Observer, StepMetrics
 from aiprod.training.engine.ranks import is_rank_zero, wait_for_all
 from aiprod.training.finetune.dataset import Watcher
 from aiprod.training.finetune.estimate import format_duration
 from aiprod.training.model_upload import MODEL_CARD_FILE
 from aiprod.training.objectives.base import Workspace
 from aiprod.training.objectives.flow import FlowObjective
+from aiprod.training.pretrain.caption_gain import CaptionGainMonitor, learning_warning, read_caption_gains
 from aiprod.training.pretrain.first_weights import copy_model
 from aiprod.training.pretrain.footage import pick_varied_spans
 from aiprod.training.pretrain.model_card import make_model_card
@@ -118,6 +119,8 @@ def _parts_to_train(run: ModelRun, watcher: Watcher) -> Generator[PartToTrain]:
             quality = measure_quality(run, objectives.reader, watcher)
             write_report(run, quality)
             _write_model_card(run, quality, watcher)
+            if (gains := read_caption_gains(progress)) and (warning := learning_warning(gains[-1], recipe)):
+                watcher.warn(warning)  # again, since the later parts' output has followed it
 
 
 def _install_finished(run: ModelRun) -> None:
@@ -195,6 +198,18 @@ def _gather_weights(run: ModelRun) -> None:
             output.install()
 
 
+def _watch_phase(run: ModelRun, objective: FlowObjective, *, folder: Path, watcher: Watcher) -> None:
+    """Let a phase write sample videos and measure its caption gain at its checkpoints."""
+    sampler = PhaseSampler(run.recipe, objective, folder=folder / SAMPLES_FOLDER)
+    monitor = CaptionGainMonitor(objective, run.recipe, run.progress, warn=watcher.warn)
+
+    def on_checkpoint(step: int) -> StepMetrics:
+        sampler.sample_if_due(step)
+        return monitor.measure(step)
+
+    objective.on_checkpoint = on_checkpoint
+
+
 def _train_round(run: ModelRun, left: Round, objectives: PartObjectives, watcher: Watcher, observer: Observer, bar: ProgressBar) -> None:
     recipe = run.recipe
     part = left.part
@@ -203,7 +218,7 @@ def _train_round(run: ModelRun, left: Round, objectives: PartObjectives, watcher
     began = reported = time.monotonic()
     objective = objectives.objective(left, Workspace(FAMILY, weights=run.progress.model, output=folder / WEIGHTS_FOLDER))
     if part in PHASES and isinstance(objective, FlowObjective):
-        objective.on_checkpoint = PhaseSampler(recipe, objective, folder=folder / SAMPLES_FOLDER).sample_if_due
+        _watch_phase(run, objective, folder=folder, watcher=watcher)
 
     def watch(step: int) -> None:
         nonlocal reported
@@ -230,6 +245,8 @@ def _train_round(run: ModelRun, left: Round, objectives: PartObjectives, watcher
         found = measure_vae(folder / WEIGHTS_FOLDER, run.footage.held_out, objectives.reader, folder=folder / SAMPLES_FOLDER, device=device)
         result = result.model_copy(update=found._asdict())
         losses += f"; {found.describe()}"
+    if part in PHASES and (gains := read_caption_gains(run.progress)):
+        losses += f"; caption gain {gains[-1].describe()}"
     run.progress.end(folder, result)
     _gather_weights(run)
     write_report(run)

@@ -2,6 +2,7 @@
 
 import json
 import math
+import re
 import shutil
 from dataclasses import replace
 from functools import partial
@@ -17,7 +18,7 @@ from aiprod import Keyframe, VideoGenerator, VideoSettings
 from aiprod.training.model_upload import model_files
 from aiprod.training.pretrain import quality, sizes
 from aiprod.training.pretrain.model_folder import ModelFolder, link_all
-from aiprod.training.pretrain.parts import PARTS, dependent_parts
+from aiprod.training.pretrain.parts import PARTS, PHASES, dependent_parts
 from aiprod.training.pretrain.pixels import FrameReader, half_resolution
 from aiprod.training.pretrain.planner import plan_model, record_run
 from aiprod.training.pretrain.report import write_report
@@ -229,6 +230,20 @@ def test_the_report_shows_the_vae_and_videos_of_each_phase_while_the_run_goes_on
         assert f'src="{file}"' in page
         with av.open(copied.run / file) as video:
             assert video.streams.video[0].frames == SIZE["num_frames"]
+
+
+def test_the_report_draws_the_caption_gain_over_all_phases_and_a_trial_raises_no_alarm(made):
+    page = (made.run / "report.html").read_text()
+    assert re.search(r"caption gain in %, all phases: \S+ to \S+ steps 2 to 10", page)
+    assert made.said.count("caption gain") == len(PHASES)
+    assert "does not follow" not in page + made.said
+
+
+def test_the_report_warns_of_a_denoiser_that_does_not_follow_captions(copied):
+    with (copied.run / "refinement/log.jsonl").open("a") as log:
+        log.write(json.dumps({"step": 600, "caption_gain": 0.0, "caption_gain_standard_error": 0.0}) + "\n")
+    write_report(plan(copied.run, {}, folder=None))
+    assert "does not follow captions after 608 steps" in (copied.run / "report.html").read_text()
 
 
 def test_the_report_shows_held_out_clips_beside_videos_for_their_captions(made):
