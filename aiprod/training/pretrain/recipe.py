@@ -89,6 +89,7 @@ class ModelRecipe(Strict):
     noise_levels: NoiseLevels  # of the denoiser in training
     full_fraction: float = Field(ge=0, le=1)  # of the denoiser's batches, that have the full resolution
     refinement_sigmas: Sigmas | None = None  # the noise levels of stage 2 (None: those of the size's `model`)
+    choose_stage_2: bool = False  # serve the schedule that is best on held-out clips; new runs set it, stored recipes lack it
     sound: bool = True
     phase_share: float = Field(default=0.5, ge=0, le=1)
     # Max spans per clip (None: all); new runs set None, so 16 applies only to stored recipes without this field.
