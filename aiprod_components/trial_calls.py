@@ -55,6 +55,8 @@ def trial_call(family: Family, name: str, *, is_small: bool = True) -> Call[Any]
         video = VideoShape(num_frames, 2 * UPLOAD_SIDE, 2 * UPLOAD_SIDE, family.video.frame_rate)
         # Both calls read a dummy upload from its beginning: from frame 0, or from second 0.0.
         return EstimateFlow(_footage(video), 0, video) if name == FLOW_STAGE else EncodeAudio(_footage(video), 0.0, video)
+    if name in REFINING_STAGES and not family.sampling.refinement_sigmas:  # no plan of this family has the stage
+        family = replace(family, sampling=replace(family.sampling, refinement_sigmas=(1.0, 0.0)))
     plan = _plan(family, name, is_small=is_small)
     step = next(step for step in plan.steps if step.call.stage == name)
     if isinstance(step.call, DecodeVideo):

@@ -77,7 +77,7 @@ class SamplingDefaults:
     num_inference_steps: int
     guidance: Guidance
     shift: TokenShift = PLACEHOLDER_SHIFT  # how the noise schedule is shifted, depending on the video's token count
-    refinement_sigmas: tuple[float, ...] = ()  # the noise levels of stage 2
+    refinement_sigmas: tuple[float, ...] = ()  # the noise levels of stage 2; without any, the decoder enlarges the drafts
     distilled_sigmas: tuple[float, ...] = ()  # the noise levels of stage 1 in the pipeline `distilled`
     audio_guidance: Guidance = Guidance()
     scheduler: str = "shifted_flow"

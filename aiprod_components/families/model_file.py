@@ -40,6 +40,7 @@ def _validate_sigmas(sigmas: tuple[float, ...]) -> tuple[float, ...]:
 
 
 Sigmas = Annotated[tuple[float, ...], AfterValidator(_validate_sigmas)]
+SigmasOrEmpty = Annotated[tuple[float, ...], AfterValidator(lambda sigmas: sigmas and _validate_sigmas(sigmas))]
 PositiveFloat = Annotated[float, Field(gt=0, allow_inf_nan=False)]
 
 
@@ -57,7 +58,7 @@ class ModelFile(Strict):
 
     `video` is the size at which stage 2 was trained; stage 1 was trained at half that width and height. Longer videos are
     made in chunks of at most `video.num_frames`. `shift` is the timestep shift of guided sampling: it is added to the
-    logit of each noise level.
+    logit of each noise level. With empty `refinement_sigmas`, drafts are enlarged bicubically instead of refined.
     """
 
     title: str
@@ -65,7 +66,7 @@ class ModelFile(Strict):
     num_inference_steps: PositiveInt
     guidance_scale: PositiveFloat
     shift: FiniteFloat
-    refinement_sigmas: Sigmas
+    refinement_sigmas: SigmasOrEmpty
     distilled_sigmas: Sigmas
 
     @staticmethod

@@ -4,6 +4,7 @@ import hashlib
 from collections.abc import Iterable
 
 import torch
+import torch.nn.functional as F
 from einops import rearrange
 from jaxtyping import Float, UInt8
 from torch import Tensor
@@ -51,6 +52,12 @@ def to_bytes(unit: Float[Tensor, "B 3 T H W"]) -> UInt8[Tensor, "B T H W 3"]:
     unit = unit.to(torch.float32, copy=True).mul_(255).round_().clamp_(0, 255)
     unit = unit.to(torch.uint8)
     return rearrange(unit, "b c t h w -> b t h w c").contiguous()
+
+
+def resized(frames: UInt8[Tensor, "T H W 3"], *, height: int, width: int) -> UInt8[Tensor, "T h w 3"]:
+    """Resize frames bicubically. They must be in RAM, since only the CPU has this kernel for bytes."""
+    scaled = F.interpolate(rearrange(frames, "t h w c -> t c h w"), size=(height, width), mode="bicubic", antialias=True)
+    return rearrange(scaled, "t c h w -> t h w c").contiguous()
 
 
 def digest_of(frames: Frames) -> str:

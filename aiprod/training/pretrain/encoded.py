@@ -26,7 +26,7 @@ from aiprod.training.pretrain.camera_moves import CameraMotion, camera_motion, s
 from aiprod.training.pretrain.curriculum import Difficulty, measure_difficulty
 from aiprod.training.pretrain.footage import Span
 from aiprod.training.pretrain.parts import CAMERA_PARTS
-from aiprod.training.pretrain.pixels import FrameReader, Frames, half_resolution, resized
+from aiprod.training.pretrain.pixels import FrameReader, Frames, half_resolution
 from aiprod.training.pretrain.recipe import ESTIMATORS
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
@@ -39,7 +39,7 @@ from aiprod_components.hub.repositories import fetch_folder
 from aiprod_components.local import NoProgress
 from aiprod_components.media.controls import CONTROLS
 from aiprod_components.media.flow_images import draw_flow
-from aiprod_components.media.frames import to_unit
+from aiprod_components.media.frames import resized, to_unit
 from aiprod_components.models.aiprod_v2.video_vae import VideoVAE, VideoVAEConfig
 from aiprod_components.models.checkpoint import load_model
 from aiprod_components.models.tiling import decode_stream, encode_stream, fit_tiling

@@ -14,8 +14,6 @@ from threading import Condition
 
 import numpy as np
 import torch
-import torch.nn.functional as F
-from einops import rearrange
 from jaxtyping import UInt8
 from torch import Tensor
 
@@ -26,6 +24,7 @@ from aiprod.training.pretrain.footage import Span, names_of, pick_varied_spans
 from aiprod.training.pretrain.sizes import Crop
 from aiprod_components.byte_cache import ByteCache
 from aiprod_components.media.films import read_film
+from aiprod_components.media.frames import resized
 
 FRAME_CACHE_BYTES = 4 * 2**30  # size of the cache of decoded frames
 # How many crops (also called windows) are cut from a cached span, on average, before another span replaces it.
@@ -134,11 +133,6 @@ def _cut_spans(whole: UInt8[np.ndarray, "T H W 3"], spans: Sequence[Span]) -> di
     """Copy the spans of a longer clip, so that each can be freed alone."""
     views = {span.name: whole[span.start - spans[0].start :][: span.video.num_frames] for span in spans}
     return {name: torch.from_numpy(view if len(view) == len(whole) else view.copy()) for name, view in views.items()}
-
-
-def resized(frames: Frames, *, height: int, width: int) -> Frames:
-    scaled = F.interpolate(rearrange(frames, "t h w c -> t c h w"), size=(height, width), mode="bicubic", antialias=True)
-    return rearrange(scaled, "t c h w -> t h w c").contiguous()
 
 
 def half_resolution(frames: Frames) -> Frames:

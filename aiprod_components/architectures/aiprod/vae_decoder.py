@@ -16,7 +16,7 @@ from aiprod_components.calls.films import FilmCall
 from aiprod_components.calls.stream import EncodePart, StreamPart
 from aiprod_components.devices.vae_memory import NO_BUDGET
 from aiprod_components.families.base import Family
-from aiprod_components.media.frames import to_bytes
+from aiprod_components.media.frames import resized, to_bytes
 from aiprod_components.models.tiling import choose_tiling, count_chunks, decode_stream, working_bytes
 from aiprod_components.stages.base import Progress, finish_in_this_thread
 from aiprod_components.stages.frame_memory import to_host
@@ -34,6 +34,7 @@ class VAEDecoder(VideoDecoder):
     def __init__(self, family: Family, *, device: torch.device) -> None:
         super().__init__(family, device=device)
         self._grid = family.grid
+        self._enlarges_drafts = not family.sampling.refinement_sigmas
         self._vae: Any = load_shared(family, "vae_decoder", "vae", device=device)
         # The VAE decodes large frames in tiles, whose size follows from the GPU memory that it may use (the budget).
         # The option `reference` fixes the tile size instead.
@@ -73,6 +74,15 @@ class VAEDecoder(VideoDecoder):
             return 0.0
         latent_size = self._grid.shape_of(call.video)[1:]  # frames, height and width
         return working_bytes(self._budget, self._vae, latent_size)
+
+    def frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
+        """Yield decoded frames. A model without stage 2 sends its drafts, which are enlarged here."""
+        height, width = call.video.height, call.video.width
+        for piece in super().frames(call, progress):
+            if not self._enlarges_drafts or piece.shape[2:4] == (height, width):
+                yield piece
+            elif piece.shape[1]:
+                yield resized(piece[0], height=height, width=width)[None]
 
     def vae_frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
         yield from (cast(DecodedClip, clip).pixels for clip in call.decoded)

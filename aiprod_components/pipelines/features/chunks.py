@@ -187,10 +187,15 @@ class ChunkRecorder:
 
     def one_stage(self, stage1: Stage1, *, sound: AudioSource | None = None) -> None:
         """Add stage 1 at full size, and the decoding. `sound` replaces the audio that is decoded from the latents."""
+        self._without_stage_2(stage1, [StageChunk(chunk, chunk.video) for chunk in self._chunks], sound=sound)
+
+    def _without_stage_2(self, stage1: Stage1, targets: list[StageChunk], *, sound: AudioSource | None) -> None:
+        """Add stage 1 and the decoding, which enlarges drafts that are smaller than the video."""
         drafts: list[Ref[Latents]] = []
-        for chunk in self._chunks:
-            target = StageChunk(chunk, chunk.video)
-            given = self._with_tail(target, drafts, stage1.condition(self._steps, target), name="draft_tail", is_shown=True)
+        for target in targets:
+            chunk = target.chunk
+            is_shown = target.video == chunk.video
+            given = self._with_tail(target, drafts, stage1.condition(self._steps, target), name="draft_tail", is_shown=is_shown)
             if chunk.index == 0:
                 self._image = given.first_image
             drafts.append(self._denoise(target, stage1, given))
@@ -203,12 +208,15 @@ class ChunkRecorder:
         """
         numerator, denominator, network = UPSCALES[upscale]
         self._check_upscale(upscale)
+        targets = [StageChunk(chunk, _scaled(chunk.video, denominator, numerator), "_half") for chunk in self._chunks]
+        if not self._family.sampling.refinement_sigmas:
+            self._without_stage_2(stage1, targets, sound=sound)
+            return
         unguided = self._unguided_prompts()
         drafts: list[Ref[Latents]] = []
         refined: list[Ref[Latents]] = []
-        for chunk in self._chunks:
+        for chunk, small in zip(self._chunks, targets, strict=True):
             full = StageChunk(chunk, chunk.video)
-            small = StageChunk(chunk, _scaled(chunk.video, denominator, numerator), "_half")
             given = self._with_tail(small, drafts, stage1.condition(self._steps, small), name="draft_tail", is_shown=False)
             given_again = self._with_tail(full, refined, condition_refiner(self._steps, full), name="refined_tail", is_shown=True)
             if chunk.index == 0:

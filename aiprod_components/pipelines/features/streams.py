@@ -31,6 +31,7 @@ def with_stream_parts(plan: Plan) -> Plan:
     steps = list(plan.steps)
     # Each clip refers to the step that makes it, whose call has the chunk's shape. It need not be a `Refine`.
     shapes = [cast(Refine, calls[cast(Ref[Any], clip).step]).video for clip in video.clips]
+    shapes = [replace(shape, height=video.video.height, width=video.video.width) for shape in shapes]  # the decoder enlarges drafts
     overlaps = [0, *[video.overlap] * (len(shapes) - 1)]  # how many first frames of each chunk repeat the previous one
     if video.splices:
         shapes = [replace(video.video, num_frames=splice.end) for splice in video.splices]

@@ -1,15 +1,24 @@
 """The folder of a trained model is all that commands and the Python API need, here or on the hub, and without diffusers."""
 
+import io
 import json
 import shutil
 
+import numpy as np
 import pytest
+import torch
 import yaml
 
 from aiprod import Keyframe, VideoGenerator, VideoSettings
 from aiprod.cli.models.named_models import build_family, family_args
 from aiprod.cli.serving.generated_config import make_cpu_config
+from aiprod_components.architectures import make_family
+from aiprod_components.calls.stream import EncodePart
+from aiprod_components.media.frames import resized
+from aiprod_components.pipelines import parse_request
+from aiprod_components.pipelines.features.streams import with_stream_parts
 from aiprod_components.stages import stages_of
+from aiprod_components.trial_calls import trial_call
 from testbed.models.tiny_aiprod import MODEL, write_model
 from tests.support.aiprod.training.awkward import moving, write
 from tests.support.aiprod.training.fixtures import _own_folders, clips
@@ -76,6 +85,36 @@ def test_a_long_video_has_all_its_frames_and_their_audio(generator, tmp_path):
         audio = file.streams.audio[0]
         assert float(audio.duration * audio.time_base) == pytest.approx(29 / 16, abs=0.06)  # a frame of AAC
         assert [(frame.width, frame.height) for frame in file.decode(video=0)] == [(96, 64)] * 29
+
+
+@pytest.fixture(scope="module")
+def unrefined(folder, tmp_path_factory):
+    """The same model, without stage 2."""
+    copy = shutil.copytree(folder, tmp_path_factory.mktemp("unrefined") / "street")
+    MODEL.model_copy(update={"refinement_sigmas": ()}).write(copy)
+    return copy
+
+
+@pytest.mark.parametrize("num_frames", [17, 25], ids=["one chunk", "two chunks"])
+def test_without_stage_2_the_video_is_the_draft_enlarged_bicubically(num_frames, unrefined):
+    def frames_of(pipeline, size):
+        settings = VideoSettings(model=f"aiprod/{pipeline}", size=size, num_frames=num_frames, seed=1, output_format="npy")
+        return torch.from_numpy(np.load(io.BytesIO(generator.generate("a street", settings).data)))
+
+    with VideoGenerator.from_pretrained(unrefined, device="cpu") as generator:
+        draft, video = frames_of("ti2vid_one_stage", "48x32"), frames_of("ti2vid_two_stages", "96x64")
+    assert torch.equal(video, resized(draft, height=64, width=96))
+
+
+def test_without_stage_2_a_stream_has_the_videos_size(unrefined):
+    family = make_family("aiprod", weights=str(unrefined))
+    plan = with_stream_parts(parse_request({"prompt": "a street", "num_frames": 25}, family=family).plan(family))
+    parts = [step.call.chunk.video for step in plan.steps if isinstance(step.call, EncodePart)]
+    assert [(part.width, part.height) for part in parts] == [(96, 64)] * 2
+
+
+def test_without_stage_2_the_refiner_can_still_warm_up(unrefined):
+    assert trial_call(make_family("aiprod", weights=str(unrefined)), "refiner").stage == "refiner"
 
 
 def test_generate_takes_the_folder_with_a_pipeline(folder, tmp_path):
