@@ -13,7 +13,8 @@ from aiprod.training.pretrain.parts import CAMERA_PARTS, OPTIONAL_CONTROLS
 from aiprod.training.pretrain.planner import ModelRun
 from aiprod.training.pretrain.quality import Quality
 from aiprod.training.pretrain.recipe import ESTIMATORS, ModelRecipe
-from aiprod.training.pretrain.tables import parts_table, quality_table
+from aiprod.training.pretrain.stage_2 import read_comparison
+from aiprod.training.pretrain.tables import parts_table, quality_table, stage_2_table
 from aiprod.training.pretrain.text import count_terms
 from aiprod_components.hub.repositories import is_named
 from aiprod_components.models.text.video_vocabulary import NUM_TERMS
@@ -61,12 +62,18 @@ def make_model_card(run: ModelRun, quality: Quality, videos: Sequence[str]) -> s
         _abilities(recipe),
         "## Quality",
         as_table(quality_table(quality)),
+        *_stage_2(run),
         "## Training",
         as_table(parts_table(run)),
         "## Licence",
         "The model's owner has not named one yet. The text encoder keeps its own licence.",
     ]
     return as_model_card(METADATA, paragraphs)
+
+
+def _stage_2(run: ModelRun) -> list[str]:
+    comparison = read_comparison(run.recipe, run.progress)
+    return [] if comparison is None else [f"Stage 2 {comparison.describe()}.", as_table(stage_2_table(comparison))]
 
 
 def _languages(run: ModelRun) -> str:

@@ -9,7 +9,7 @@ import filecmp
 import glob
 import json
 import shutil
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -84,10 +84,11 @@ class ModelFolder:
             message = f"{self._output / name} has been edited or was not written by this run, and would be replaced; move it away"
             raise InvalidRequestError(message, field="output")
 
-    def install(self) -> None:
+    def install(self, *, replaceable_sigmas: Collection[tuple[float, ...]] | None = None) -> None:
         """Copy the run's latest files that the folder lacks, or has otherwise. An edited one stays while the run has no newer one.
 
         A server may read the folder meanwhile, so all are copied before the first takes its place.
+        An edited `model.json` gets new `refinement_sigmas` only if its own are among `replaceable_sigmas` (None: any are).
         """
         files = {name.as_posix(): file for name, file in files_in([self._progress.model]).items()}
         differing = {name: file for name, file in files.items() if not self._has(name, file)}
@@ -105,7 +106,9 @@ class ModelFolder:
                 sync(partial)
         if MODEL_FILE in outdated:  # the only field that a run can change
             levels = {"refinement_sigmas": json.loads(files[MODEL_FILE].read_bytes())["refinement_sigmas"]}
-            write_file(self._output / MODEL_FILE, json.dumps(json.loads((self._output / MODEL_FILE).read_bytes()) | levels, indent=2))
+            content = json.loads((self._output / MODEL_FILE).read_bytes())
+            if replaceable_sigmas is None or tuple(content.get("refinement_sigmas", ())) in replaceable_sigmas:
+                write_file(self._output / MODEL_FILE, json.dumps(content | levels, indent=2))
         self._record_digests({name: digest_of_file(file) for name, file in files.items()})
 
     def orphaned_files(self) -> list[str]:

@@ -4,7 +4,7 @@ The model runs through the same stages as on a server. It is measured on spans, 
 """
 
 import gc
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -18,9 +18,10 @@ from torch import Tensor
 from aiprod.training.finetune.dataset import Watcher
 from aiprod.training.pretrain.encoded import decode
 from aiprod.training.pretrain.footage import Span, pick_varied_spans
-from aiprod.training.pretrain.pixels import HELD_OUT_SPANS, FrameReader, Frames, half_resolution, resized
+from aiprod.training.pretrain.pixels import HELD_OUT_SPANS, FrameReader, Frames, half_resolution
 from aiprod.training.pretrain.planner import ModelRun
 from aiprod.training.pretrain.progress import SAMPLES_FOLDER
+from aiprod.training.pretrain.stage_2 import BICUBIC, Candidate, Comparison, Schedule, candidate_schedules
 from aiprod_components.architectures import make_family
 from aiprod_components.calls import EncodeFrames, EncodePrompt, Guidance, Refine, Sampling, Upsample
 from aiprod_components.evaluation import compare_videos
@@ -28,9 +29,10 @@ from aiprod_components.families.base import Family
 from aiprod_components.families.model_file import FAMILY
 from aiprod_components.files.user_files import write_file
 from aiprod_components.local import LocalStages, NoProgress, run_plan
-from aiprod_components.media.frames import to_bytes
+from aiprod_components.media.frames import resized, to_bytes
 from aiprod_components.media.output.encode import encode_chunks
 from aiprod_components.models.aiprod_v2.video_vae import VideoVAE
+from aiprod_components.models.lpips import LPIPS, load_lpips
 from aiprod_components.pipelines import parse_request
 from aiprod_components.stages.base import Stage
 from aiprod_components.tensors import Frames as Pixels
@@ -63,7 +65,7 @@ class Quality:
     # Each result is compared with the span's true frames.
     enlarged: Similarity  # decoded, and enlarged bicubically
     upsampled: Similarity  # through the latent upsampler
-    refined: Similarity  # through the upsampler and the refiner
+    refined: Similarity  # as the model serves it, usually through the upsampler and the refiner
     lpips: float | None  # LPIPS of the VAE's reconstructions; None without AlexNet's weights
     fvd: float | None  # FVD of videos generated from the spans' captions; None without I3D's weights
 
@@ -112,12 +114,23 @@ class Examiner:
 
     def enlarge(self, frames: Frames, caption: str, *, frame_rate: float) -> tuple[Frames, Frames, Frames]:
         """Return what interpolation, the upsampler, and stage 2 after it make of the frames' latents at half resolution."""
+        schedules = (BICUBIC, None, self._family.sampling.refinement_sigmas)
+        enlarged, upsampled, refined = self.refine(frames, caption, schedules, frame_rate=frame_rate)
+        return enlarged, upsampled, refined
+
+    def refine(self, frames: Frames, caption: str, schedules: Sequence[Schedule | None], *, frame_rate: float) -> Iterator[Frames]:
+        """Yield what each schedule of stage 2 makes of the frames' latents at half resolution. None yields the upsampler's result."""
         video = VideoShape(len(frames), frames.shape[1], frames.shape[2], frame_rate)
         draft = self._encode(half_resolution(frames), frame_rate)
         doubled = self._run(Upsample(draft, video))
-        sampling = Sampling(self._family.sampling.refinement_sigmas, Guidance(), 0)
-        refined = self._run(Refine(self._run(EncodePrompt(caption, None)), doubled, video, sampling))
-        return resized(self._decode(draft), height=video.height, width=video.width), self._decode(doubled), self._decode(refined)
+        prompt = self._run(EncodePrompt(caption, None))
+        for sigmas in schedules:
+            if sigmas is None:
+                yield self._decode(doubled)
+            elif sigmas == BICUBIC:
+                yield resized(self._decode(draft), height=video.height, width=video.width)
+            else:
+                yield self._decode(self._run(Refine(prompt, doubled, video, Sampling(sigmas, Guidance(), 0))))
 
     def generate(self, prompt: str, *, seed: int) -> bytes:
         """Return the mp4 of the default pipeline."""
@@ -135,6 +148,42 @@ class Examiner:
 
     def _run(self, call: Any) -> Any:
         return self._stages[call.stage].run(call, NoProgress())
+
+
+def compare_schedules(run: ModelRun, reader: FrameReader, watcher: Watcher) -> Comparison:
+    """Measure the candidates for stage 2's schedule on held-out spans, with the run's latest weights."""
+    recipe = run.recipe
+    device = torch.device(recipe.device)
+    examiner = Examiner(run.progress.model, device=device, is_small=recipe.offloaded)
+    lpips = load_lpips(Path(recipe.alexnet)).to(device) if recipe.alexnet else None
+    schedules = candidate_schedules(recipe.preset.model.refinement_sigmas)
+    spans = pick_varied_spans(run.footage.held_out, HELD_OUT_SPANS)
+    similarities = [list[Similarity]() for _ in schedules]
+    distances = [list[float]() for _ in schedules]
+    with watcher.progress_bar("comparing schedules of stage 2", len(spans)) as watch:
+        for done, span in enumerate(spans, 1):
+            true = reader.frames(span)
+            for number, frames in enumerate(examiner.refine(true, span.captions[0], schedules, frame_rate=span.video.frame_rate)):
+                similarities[number].append(measure_similarity(frames, true))
+                if lpips is not None:
+                    distances[number].append(_measure_lpips(lpips, frames, true, device=device))
+            watch(done)
+    candidates = (
+        Candidate(
+            sigmas=sigmas,
+            psnr=fmean(each.psnr for each in similar),
+            ssim=fmean(each.ssim for each in similar),
+            lpips=fmean(distant) if distant else None,
+        )
+        for sigmas, similar, distant in zip(schedules, similarities, distances, strict=True)
+    )
+    return Comparison(spans=len(spans), candidates=tuple(candidates))
+
+
+@torch.inference_mode()
+def _measure_lpips(lpips: LPIPS, frames: Frames, reference: Frames, *, device: torch.device) -> float:
+    pairs = zip(frames, reference, strict=True)
+    return fmean(lpips(*(rearrange(frame, "h w c -> 1 c h w").to(device) / 255 for frame in pair)).item() for pair in pairs)
 
 
 def measure_quality(run: ModelRun, reader: FrameReader, watcher: Watcher) -> Quality:

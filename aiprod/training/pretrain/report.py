@@ -14,7 +14,8 @@ from aiprod.training.pretrain.parts import PARTS, PHASES
 from aiprod.training.pretrain.planner import ModelRun
 from aiprod.training.pretrain.progress import SAMPLES_FOLDER
 from aiprod.training.pretrain.quality import Quality
-from aiprod.training.pretrain.tables import Table, parts_table, quality_table, vae_table
+from aiprod.training.pretrain.stage_2 import read_comparison
+from aiprod.training.pretrain.tables import Table, parts_table, quality_table, stage_2_table, vae_table
 
 # The subfolders of sample videos, each with its label in the report.
 VIDEOS = {"true": "the held-out clip", "decoded": "through the VAE", "made": "made for its caption"}
@@ -38,7 +39,7 @@ def write_report(run: ModelRun, quality: Quality | None = None) -> None:
         title=escape(printable_name(run.output.name)),
         summary=escape(f"{recipe.preset.model.title}, {recipe.video.describe()}, from {printable_name(recipe.data)}"),
         # `filter` drops the table of metrics while that table is empty, which it is until the VAE is trained.
-        curves="\n".join([_caption_gain(run), *map(_html, filter(None, tables)), *curves]),
+        curves="\n".join([_caption_gain(run), *map(_html, filter(None, tables)), _stage_2(run), *curves]),
         samples="\n".join(["" if quality is None else _final_samples(run), *samples]),
     )
     save_report(page, run.folder)
@@ -67,6 +68,11 @@ def _caption_gain(run: ModelRun) -> str:
     alert = "" if warning is None else f'<p role="alert"><strong>Warning: {escape(warning)}.</strong></p>'
     curve = curve_html("caption gain in %, all phases", [(each.step, 100 * each.gain) for each in gains])
     return f"{alert}<p>{escape(' '.join(sentences))}</p>{curve}"
+
+
+def _stage_2(run: ModelRun) -> str:
+    comparison = read_comparison(run.recipe, run.progress)
+    return "" if comparison is None else f"<p>Stage 2 {escape(comparison.describe())}.</p>{_html(stage_2_table(comparison))}"
 
 
 def _curves(folder: Path, title: str) -> str:

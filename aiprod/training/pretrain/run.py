@@ -7,6 +7,7 @@ If the output folder already holds a finished model, that model is replaced only
 model is replaced after each part, unless it would lose a network.
 """
 
+import gc
 import shutil
 import time
 from collections.abc import Generator
@@ -32,6 +33,7 @@ from aiprod.training.pretrain.model_card import make_model_card
 from aiprod.training.pretrain.model_folder import ModelFolder, link_all
 from aiprod.training.pretrain.part_objectives import PartObjectives
 from aiprod.training.pretrain.parts import PARTS, PHASES
+from aiprod.training.pretrain.pixels import FrameReader
 from aiprod.training.pretrain.planner import ModelRun, record_run
 from aiprod.training.pretrain.progress import (
     CACHE_FOLDER,
@@ -44,9 +46,10 @@ from aiprod.training.pretrain.progress import (
     Result,
     Round,
 )
-from aiprod.training.pretrain.quality import Quality, make_samples, measure_quality
+from aiprod.training.pretrain.quality import Quality, compare_schedules, make_samples, measure_quality
 from aiprod.training.pretrain.report import write_report
 from aiprod.training.pretrain.samples import PhaseSampler, measure_vae
+from aiprod.training.pretrain.stage_2 import candidate_schedules, is_comparison_due, read_comparison
 from aiprod.training.pretrain.text import write_initial_encoder
 from aiprod.training.runs import PartToTrain, PlannedTraining, ProgressBar
 from aiprod_components.architectures import make_family
@@ -113,6 +116,9 @@ def _parts_to_train(run: ModelRun, watcher: Watcher) -> Generator[PartToTrain]:
                 yield PartToTrain(
                     next_round.part, PARTS[next_round.part].title, next_round.folder, objectives.count_steps(next_round), earlier, train
                 )
+        # Only after the last round, so that no rank waits for the comparison until it times out.
+        if is_rank_zero() and is_comparison_due(recipe, progress):
+            _choose_stage_2(run, objectives.reader, watcher)
         if is_rank_zero() and not progress.rounds_left(recipe):
             _write_magnitudes(run, watcher)
             _install_finished(run)
@@ -123,10 +129,26 @@ def _parts_to_train(run: ModelRun, watcher: Watcher) -> Generator[PartToTrain]:
                 watcher.warn(warning)  # again, since the later parts' output has followed it
 
 
+def _choose_stage_2(run: ModelRun, reader: FrameReader, watcher: Watcher) -> None:
+    """Compare the schedules of stage 2, and give the model the best one."""
+    comparison = compare_schedules(run, reader, watcher)
+    gc.collect()  # hooks hold the stages' networks in cycles
+    comparison.write(run.progress)
+    _gather_weights(run)
+    write_report(run)
+    watcher.say(f"stage 2 {comparison.describe()}")
+
+
+def _install(run: ModelRun, output: ModelFolder) -> None:
+    """Copy the latest weights into the output folder. The run's choice of a schedule does not replace one that the user wrote there."""
+    recipe = run.recipe
+    output.install(replaceable_sigmas=candidate_schedules(recipe.preset.model.refinement_sigmas) if recipe.choose_stage_2 else None)
+
+
 def _install_finished(run: ModelRun) -> None:
     """Copy the finished model into the output folder."""
     output = ModelFolder(run.output, run.progress)
-    output.install()
+    _install(run, output)
     if not _is_finished(run.output):  # a part that was set aside and then given up does not fit the new networks
         output.remove(output.orphaned_files())
 
@@ -188,14 +210,17 @@ def _write_first_weights(run: ModelRun) -> None:
 def _gather_weights(run: ModelRun) -> None:
     """Let the next part find the latest weights, and the model's folder too while it is unfinished."""
     link_all(run.progress.latest_weights(), run.progress.model)
-    run.recipe.preset.model.write(run.progress.model)
+    model = run.recipe.preset.model
+    if (comparison := read_comparison(run.recipe, run.progress)) is not None:
+        model = model.model_copy(update={"refinement_sigmas": comparison.winner.sigmas})
+    model.write(run.progress.model)
     if not _is_finished(run.output):
         if not exists(run.output / MODEL_FILE):  # first, since a later start knows the folder as its own by it
             run.output.mkdir(parents=True, exist_ok=True)
             write_file(run.output / MODEL_FILE, (run.progress.model / MODEL_FILE).read_bytes())
         output = ModelFolder(run.output, run.progress)
         if not output.orphaned_files():  # they work only with the old networks, and the folder may not serve without them
-            output.install()
+            _install(run, output)
 
 
 def _watch_phase(run: ModelRun, objective: FlowObjective, *, folder: Path, watcher: Watcher) -> None:

@@ -8,6 +8,7 @@ from aiprod.training.pretrain.parts import PARTS
 from aiprod.training.pretrain.planner import ModelRun
 from aiprod.training.pretrain.progress import Result
 from aiprod.training.pretrain.quality import Quality, Similarity
+from aiprod.training.pretrain.stage_2 import Comparison
 
 Table = list[tuple[str, ...]]
 
@@ -27,9 +28,20 @@ def quality_table(quality: Quality) -> Table:
         ("the VAE's LPIPS", lpips, f"{LPIPS_GOAL} or less"),
         ("a draft, enlarged bicubically", quality.enlarged.describe(), ""),
         ("a draft after the upsampler", quality.upsampled.describe(), "above enlarging"),
-        ("a draft after the upsampler and stage 2", quality.refined.describe(), "above enlarging"),
+        ("a draft after stage 2, as it is served", quality.refined.describe(), "above enlarging"),
         ("FVD of videos for their captions", fvd, f"{FVD_GOAL} or less"),
     ]
+
+
+def stage_2_table(comparison: Comparison) -> Table:
+    """Return the metrics of each candidate for stage 2's schedule."""
+    rows: Table = [(f"stage 2 on {comparison.spans} held-out spans", "refinement_sigmas", "measured")]
+    for each in comparison.candidates:
+        lpips = "" if each.lpips is None else f", LPIPS {each.lpips:.3f}"
+        rows.append(
+            (each.title, ", ".join(f"{sigma:g}" for sigma in each.sigmas) or "none", Similarity(each.psnr, each.ssim).describe() + lpips)
+        )
+    return rows
 
 
 def vae_table(result: Result) -> Table:
