@@ -20,11 +20,12 @@ from torch import Tensor
 
 from aiprod import VideoGenerator, VideoSettings
 from aiprod.training.pretrain.footage import Span, pick_varied_spans
-from aiprod.training.pretrain.pixels import FrameReader, Frames, resized
+from aiprod.training.pretrain.pixels import FrameReader, Frames
 from aiprod.training.pretrain.planner import ModelRun
 from aiprod.training.pretrain.quality import Examiner, Similarity, measure_similarity
 from aiprod_components.hub.repositories import fetch_folder
 from aiprod_components.media.films import read_film
+from aiprod_components.media.frames import resized
 from aiprod_components.models.dinov2 import DINOv2
 
 CPU = torch.device("cpu")

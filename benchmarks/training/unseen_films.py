@@ -21,14 +21,14 @@ import torch.nn.functional as F
 from aiprod import VideoGenerator, VideoSettings
 from aiprod.training.pretrain.camera_moves import MAX_STILL_MOTION, CameraMotion, camera_motion
 from aiprod.training.pretrain.encoded import FLOW_STRIDE
-from aiprod.training.pretrain.pixels import Frames, half_resolution, resized
+from aiprod.training.pretrain.pixels import Frames, half_resolution
 from aiprod.training.pretrain.quality import Examiner, measure_similarity
 from aiprod_components.architectures import make_family
 from aiprod_components.families.base import FLOW_STAGE
 from aiprod_components.hub.repositories import fetch_folder
 from aiprod_components.local import NoProgress
 from aiprod_components.media.decode import decode_video
-from aiprod_components.media.frames import to_bytes, to_unit
+from aiprod_components.media.frames import resized, to_bytes, to_unit
 from aiprod_components.media.output.encode import encode_chunks
 from aiprod_components.models.aiprod_v2.linear_code import LinearCode
 from aiprod_components.models.aiprod_v2.video_vae import VideoVAE, VideoVAEConfig
