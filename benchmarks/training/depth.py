@@ -20,7 +20,7 @@ from torch import Tensor
 from aiprod.training.objectives.base import RecipeSchedule, Workspace
 from aiprod.training.objectives.flow import ConditioningProbabilities, FlowObjective, FlowRecipe
 from aiprod.training.objectives.least_squares import principal_components
-from aiprod.training.objectives.prompts import context_of
+from aiprod.training.objectives.prompts import CaptionNoise, context_of
 from aiprod.training.pretrain.design import RECOMMENDED
 from aiprod.training.pretrain.part_objectives import CAPTION_DROPOUT
 from aiprod.training.pretrain.parts import PARTS
@@ -59,12 +59,12 @@ class Windows:
 
 
 class WindowSource:
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, *, channels: int = DEEP.latent_channels) -> None:
         self.films = {name: read_stretched(folder / name, width=256, height=176) for name in (*FITTED, *HELD_OUT)}
-        self.code = LinearCode(DEEP.latent_channels, time=4, space=16)
+        self.code = LinearCode(channels, time=4, space=16)
         torch.manual_seed(0)
         blocks = self.code.blocks_of(self.cut(FITTED * 40, random.Random(0))).flatten(end_dim=-2)
-        self.code.centre, directions, deviations = principal_components([blocks], count=DEEP.latent_channels)
+        self.code.centre, directions, deviations = principal_components([blocks], count=channels)
         self.code.basis = directions / (deviations * deviations.mean()).sqrt()
 
     def cut(self, films: Sequence[str], rng: random.Random) -> Tensor:
@@ -94,7 +94,7 @@ class RandomPrompts:
         generator = torch.Generator().manual_seed(0)
         self._embeds = {caption: torch.randn(CAPTION_TOKENS, DEEP.text_width, generator=generator) for caption in ("", *FITTED)}
 
-    def encode(self, texts: list[str], *, video: VideoShape) -> Context:
+    def encode(self, texts: list[str], *, video: VideoShape, noise: CaptionNoise | None = None) -> Context:
         embeds = torch.stack([self._embeds[text] for text in texts])
         return context_of(embeds, torch.ones(embeds.shape[:2], dtype=torch.bool), video=video)
 

@@ -67,7 +67,13 @@ def main() -> None:
     folder = Path(options.folder)
     clips = training_clips()
     write_clips(clips, folder / "clips")
-    own = [f"text_encoder={SUGGESTED_MODEL}", f"size.width={SIDE}", f"size.height={SIDE}", f"size.num_frames={NUM_FRAMES}"]
+    own = [
+        "--part=distilled",
+        f"text_encoder={SUGGESTED_MODEL}",
+        f"size.width={SIDE}",
+        f"size.height={SIDE}",
+        f"size.num_frames={NUM_FRAMES}",
+    ]
     model = train_tiny(folder, [*own, *shlex.split(options.settings)])
     figures, strip = measure(model, clips, withheld=options.withheld, count=options.prompts)
     sys.stdout.write(json.dumps(figures, indent=2) + "\n")
@@ -124,6 +130,8 @@ def measure(model: Path, clips: Sequence[tuple[Scene, list[str]]], *, withheld: 
         "other languages": [describe(scene, rng, language=code) for scene, code in zip(seen, cycle(others))],
     }
     videos = {name: list(generate(model, captions, first_seed=rng.getrandbits(30))) for name, captions in prompts.items()}
+    prompts["seen, distilled"] = prompts["seen"]
+    videos["seen, distilled"] = list(generate(model, prompts["seen"], first_seed=rng.getrandbits(30), pipeline="distilled"))
     readings = {name: list(map(read, made)) for name, made in videos.items()}
     examiner = Examiner(model, device=torch.device("cpu"))
     reconstructed = [read(examiner.reconstruct(render(scene), frame_rate=FRAME_RATE)) for scene in seen]
@@ -141,10 +149,10 @@ def measure(model: Path, clips: Sequence[tuple[Scene, list[str]]], *, withheld: 
     return {"scores": scores, "by language": by_language, "strip": shown}, Image.fromarray(strip.numpy())
 
 
-def generate(model: Path, captions: Sequence[Caption], *, first_seed: int) -> Iterator[Frames]:
+def generate(model: Path, captions: Sequence[Caption], *, first_seed: int, pipeline: str | None = None) -> Iterator[Frames]:
     with VideoGenerator.from_pretrained(model, device="cpu") as generator:
         for seed, caption in enumerate(captions, first_seed):
-            yield decode_video(generator.generate(caption.text, VideoSettings(seed=seed)).data)
+            yield decode_video(generator.generate(caption.text, VideoSettings(seed=seed, pipeline=pipeline)).data)
 
 
 def read(frames: Frames) -> ClipReading:

@@ -30,7 +30,7 @@ from aiprod.training.objectives.base import Workspace
 from aiprod.training.objectives.distillation import DistillationObjective
 from aiprod.training.objectives.flow import MAX_KEYFRAMES, FlowObjective
 from aiprod.training.objectives.preview import PreviewObjective
-from aiprod.training.objectives.prompts import context_of
+from aiprod.training.objectives.prompts import CaptionNoise, context_of
 from aiprod.training.objectives.tiny_decoder import TinyDecoderObjective
 from aiprod.training.objectives.upsampler import UpsamplerObjective
 from aiprod.training.objectives.vae import VAEObjective
@@ -162,7 +162,7 @@ class ZeroPrompts:
     width: int
     trainable_layers: nn.Module | None = None
 
-    def encode(self, texts: list[str], *, video: VideoShape) -> Context:
+    def encode(self, texts: list[str], *, video: VideoShape, noise: CaptionNoise | None = None) -> Context:
         mask = torch.ones(len(texts), CAPTION_TOKENS, dtype=torch.bool, device=META)
         return context_of(torch.zeros(*mask.shape, self.width, device=META), mask, video=video)
 

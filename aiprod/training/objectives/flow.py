@@ -41,7 +41,7 @@ from aiprod.training.objectives.backbones import (
 )
 from aiprod.training.objectives.base import BaseRecipe, Objective, Workspace, mean_metrics
 from aiprod.training.objectives.own_steps import trajectory_loss
-from aiprod.training.objectives.prompts import PromptEncoder
+from aiprod.training.objectives.prompts import CaptionNoise, PromptEncoder
 from aiprod.training.objectives.sources import Clips, Source
 from aiprod_components.diffusion.conditioning import GuideTokens, add_noise, guide_tokens, join_guides
 from aiprod_components.diffusion.positions import guide_positions
@@ -114,6 +114,7 @@ class FlowRecipe(BaseRecipe):
     control: Control | None = None
     camera: Camera | None = None
     stress: LossEmphasis = LossEmphasis()
+    caption_noise: float = Field(default=0, ge=0)  # the strength of `CaptionNoise`
     merged: LoraSettings | None = None  # train only this LoRA, and then merge it into the weights
     stored_as: Literal["float16", "float32"] = "float16"  # float16 would round away what a next round at a low rate learns
 
@@ -183,8 +184,12 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
             return {"loss": self.sample_with_loss(batch, generator, rng=rng)[0]}
         batch, first, noise, levels, halves, appended, rng = self._batches.take(step)
         noise = self._with_draft_error(batch, noise, halves, first=first, levels=levels)
-        stress = self.recipe.stress
-        return {"loss": self.velocity_error(batch, noise=noise, levels=levels, appended=appended, rng=rng, stress=stress)}
+        recipe = self.recipe
+        of_captions = CaptionNoise(recipe.caption_noise, rng.getrandbits(62)) if recipe.caption_noise else None
+        error = self.velocity_error(
+            batch, noise=noise, levels=levels, appended=appended, rng=rng, stress=recipe.stress, caption_noise=of_captions
+        )
+        return {"loss": error}
 
     def held_out(self) -> dict[str, Tensor]:
         """Return the loss on held-out clips at two noise levels; it rises when the network memorizes its clips."""
@@ -232,8 +237,9 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
         appended: GuideTokens | None,
         rng: random.Random,
         stress: LossEmphasis = UNIFORM_WEIGHTING,
+        caption_noise: CaptionNoise | None = None,
     ) -> Float[Tensor, ""]:
-        context = self.prompts.encode(batch.captions(rng), video=batch.video)
+        context = self.prompts.encode(batch.captions(rng), video=batch.video, noise=caption_noise)
         clean = batch.latents.to(self.device)
         noise = noise.to(self.device)
         weights = self.weigh_tokens(batch, levels).to(self.device) * weigh_changes(clean, stress)

@@ -71,6 +71,7 @@ def phase_recipe(recipe: ModelRecipe, part: str) -> FlowRecipe:
         sigmas=size.sigmas,
         given=CONDITIONING_PROBABILITIES,
         stress=PHASES[part],
+        caption_noise=recipe.caption_noise,
         merged=LoraSettings(rank=size.rank, modules=ALL_LAYERS) if is_last else None,
         stored_as="float16" if is_last else "float32",
         **_common_fields(recipe, part),
@@ -89,6 +90,7 @@ def refiner_recipe(recipe: ModelRecipe, part: str) -> FlowRecipe:
         sigmas=NoiseLevels(mean=1.0, std=1.2, highest=0.2),
         given=CONDITIONING_PROBABILITIES,
         drafts=recipe.preset.drafts,
+        caption_noise=recipe.caption_noise,
         **_common_fields(recipe, part),
     )
 

@@ -67,7 +67,7 @@ class Size:
     camera_spans: int  # max spans for a camera LoRA; with only a few spans, it would learn their content instead of the camera's move
     # The noise levels of stage 2 for a new run. They override the levels in `model` and `drafts`.
     refinement_sigmas: tuple[float, ...] = (0.4, 0.3, 0.21, 0.13, 0.06, 0.0)
-    batches_and_rates: Mapping[str, tuple[int, float]] = field(default_factory=dict[str, tuple[int, float]])  # instead of `parts.py`'s
+    rates: Mapping[str, float] = field(default_factory=dict[str, float])  # learning rates that `rate_factor` does not decide
 
     def spans_of(self, part: str) -> int:
         """Return the max number of spans that a control or camera LoRA is trained on."""
@@ -101,12 +101,12 @@ TINY = Size(
         "vae": 400,
         "simple": 200,
         "compound": 200,
-        "complex": 2200,
+        "complex": 7000,
         "edge_cases": 100,
         "refinement": 50,
         "upsampler": 1500,
         "refiner": 300,
-        "distilled": 150,
+        "distilled": 400,
         "canny": 300,
         "flow": 150,
         "preview": 40,
@@ -123,13 +123,13 @@ TINY = Size(
     sigmas=NoiseLevels(mean=1.4, std=1.2, highest=0.04),
     drafts=Drafts(blur=0.05, lowest=0.08, highest=0.15),
     rank=32,
-    trajectories=96,
+    trajectories=480,
     full_fraction=0.15,
     full_spans=2000,
     control_spans=32,
     camera_spans=1000,
     refinement_sigmas=(0.1, 0.05, 0.0),  # started at a higher level, this small refiner overlays a static texture
-    batches_and_rates={"simple": (24, 4e-3), "compound": (24, 4e-3), "complex": (24, 4e-3)},
+    rates=dict.fromkeys(("simple", "compound", "complex"), 3e-3),
 )
 
 SPECIFIED = Size(

@@ -17,7 +17,7 @@ from torch import nn
 from torch.nn.utils.rnn import pad_sequence
 
 from aiprod.training.data.entries import is_cached, read_cache_entry, save_atomically
-from aiprod.training.objectives.prompts import context_of
+from aiprod.training.objectives.prompts import CaptionNoise, context_of
 from aiprod_components.errors import CheckpointError
 from aiprod_components.hub.repositories import fetch_folder
 from aiprod_components.models.aiprod_v2.backbone import Context
@@ -120,11 +120,13 @@ class CachedPromptEncoder:
         self._layers.requires_grad_(learns).to(device)
         self.trainable_layers: nn.Module | None = self._layers if learns else None
 
-    def encode(self, texts: list[str], *, video: VideoShape) -> Context:
+    def encode(self, texts: list[str], *, video: VideoShape, noise: CaptionNoise | None = None) -> Context:
         rows = [self._states.read(text) for text in texts]
         states, terms = (pad_sequence([row[name] for row in rows], batch_first=True).to(self._device) for name in ("states", "terms"))
         mask = pad_sequence([torch.ones(len(row["terms"]), dtype=torch.bool) for row in rows], batch_first=True)
-        embeds = project_states(states, terms, project=self._layers.project, late=self._layers.terms)
+        embeds = project_states(
+            states if noise is None else noise.apply(states), terms, project=self._layers.project, late=self._layers.terms
+        )
         return context_of(embeds, mask.to(self._device), video=video)
 
     def write(self, folder: Path) -> None:

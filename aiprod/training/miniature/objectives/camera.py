@@ -24,6 +24,7 @@ from aiprod.training.miniature.world.render import render
 from aiprod.training.miniature.world.scenes import CAMERAS, PATTERNS
 from aiprod.training.objectives.backbones import LoraSettings
 from aiprod.training.objectives.flow import UNIFORM_WEIGHTING, FlowObjective
+from aiprod.training.objectives.prompts import CaptionNoise
 from aiprod.training.objectives.sources import Clips
 from aiprod_components.diffusion.conditioning import GuideTokens
 from aiprod_components.families.cameras import usual_phrases
@@ -64,10 +65,13 @@ class CameraObjective(FlowObjective):
         appended: GuideTokens | None,
         rng: random.Random,
         stress: LossEmphasis = UNIFORM_WEIGHTING,
+        caption_noise: CaptionNoise | None = None,
     ) -> Tensor:
         if self.moves is not None:
             self.moves.sample_loras = [list(CAMERAS).index(scene.camera) for scene in cast(Batch, batch).scenes]
-        return super().velocity_error(batch, noise=noise, levels=levels, appended=appended, rng=rng, stress=stress)
+        return super().velocity_error(
+            batch, noise=noise, levels=levels, appended=appended, rng=rng, stress=stress, caption_noise=caption_noise
+        )
 
     def weigh_tokens(self, batch: Clips, levels: Tensor) -> Float[Tensor, "B 1 T H W"]:
         frames, height, width = levels.shape[2:]

@@ -9,7 +9,8 @@ import torch.nn.functional as F
 
 from aiprod.training.estimate.steps import forward_flops
 from aiprod.training.objectives.backbones import make_tokens
-from aiprod.training.objectives.prompts import context_of
+from aiprod.training.objectives.prompts import CaptionNoise, context_of
+from aiprod.training.pretrain.part_recipes import RECIPES
 from aiprod.training.pretrain.recipe import ModelRecipe
 from aiprod.training.pretrain.sizes import SIZES
 from aiprod_components.errors import InvalidRequestError
@@ -25,7 +26,16 @@ VIDEO = VideoShape(5, 64, 64, 24.0)
 
 def released(recipe):
     """Return the recipe as 0.3.0 has written it."""
-    later = {"design", "dimensions", "noise_levels", "full_fraction", "refinement_sigmas", "depth_estimator", "pose_estimator"}
+    later = {
+        "design",
+        "dimensions",
+        "noise_levels",
+        "full_fraction",
+        "caption_noise",
+        "refinement_sigmas",
+        "depth_estimator",
+        "pose_estimator",
+    }
     return ModelRecipe.model_validate(recipe.model_dump(exclude=later))
 
 
@@ -55,6 +65,21 @@ def test_a_released_tiny_run_keeps_its_dimensions_and_its_noise_levels():
     size = released(new_recipe("tiny")).preset
     assert (size.backbone.width, size.backbone.heads, size.backbone.convolution_blocks, size.sound_stream.video_width) == (192, 4, 1, 192)
     assert (size.sigmas.mean, size.sigmas.std, size.full_fraction, size.backbone.image_layers) == (0.8, 1.5, 0.4, False)
+
+
+def test_only_new_runs_add_noise_to_captions():
+    new = new_recipe("tiny")
+    strengths = [[RECIPES[part](recipe, part).caption_noise for part in ("complex", "refiner")] for recipe in (new, released(new))]
+    assert strengths == [[1.5, 1.5], [0, 0]]
+
+
+def test_caption_noise_follows_its_seed_and_the_size_of_the_states():
+    states = torch.full((2000, 2, 50), 10.0)
+    added = CaptionNoise(2.0, seed=1).apply(states) - states
+    assert torch.equal(CaptionNoise(2.0, seed=1).apply(states) - states, added)
+    # Strengths are uniform, so their mean square is a third of the largest's. The shared noise has a quarter of the own one's variance.
+    assert added.var().item() == pytest.approx(10**2 * 2**2 / 3 * 1.25, rel=0.05)
+    assert torch.corrcoef(added.transpose(0, 1).flatten(1))[0, 1].item() == pytest.approx(0.25 / 1.25, abs=0.02)
 
 
 def test_the_audio_follows_the_users_dimensions():

@@ -47,7 +47,7 @@ def test_the_phases_have_the_batches_and_rates_of_the_specification():
 
 def test_a_small_gpu_keeps_the_batch_by_adding_up_gradients():
     recipe = recipe_for("clips", compound={"at_once": 5})
-    assert (recipe.parts["compound"].micro_batch, RECIPES["compound"](recipe, "compound").accumulation) == (4, 6)
+    assert (recipe.parts["compound"].micro_batch, RECIPES["compound"](recipe, "compound").accumulation) == (4, 3)
 
 
 def test_spans_cover_a_clip_from_its_first_frame_to_its_last(tmp_path):
