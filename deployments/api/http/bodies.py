@@ -42,6 +42,8 @@ async def read_body(request: Request, *, may_be_empty: bool = False, charge: Cha
         raise HTTPException(415, f"the body must be in UTF-8, got {charset!r}")
     is_multipart = kind == "multipart/form-data"
     maximum = MAX_MULTIPART_BYTES if is_multipart and charge is not None else MAX_BYTES
+    declared = request.headers.get("content-length", "")
+    _check_size(int(declared) if declared.isdecimal() else 0, max_bytes=maximum)  # before any of it is kept
     limited_receive = _size_limited(time_limited(request.receive), max_bytes=maximum, charge=charge)
     bounded = Request(request.scope, limited_receive)  # the same request, but reading its body enforces both limits
     if is_multipart:
@@ -129,11 +131,15 @@ def _size_limited(receive: Receive, *, max_bytes: int, charge: ChargeBytes | Non
         message = await receive()
         piece = len(message.get("body", b""))
         size += piece
-        if size > max_bytes:
-            way_out = "send smaller files" if max_bytes > MAX_BYTES else "send videos as files of a multipart body"
-            raise HTTPException(413, f"the body must be at most {max_bytes} bytes; {way_out}")
+        _check_size(size, max_bytes=max_bytes)
         if charge is not None:
             charge(piece)
         return message
 
     return receive_within_limit
+
+
+def _check_size(size: int, *, max_bytes: int) -> None:
+    if size > max_bytes:
+        way_out = "send smaller files" if max_bytes > MAX_BYTES else "send videos as files of a multipart body"
+        raise HTTPException(413, f"the body must be at most {max_bytes} bytes; {way_out}")

@@ -1,15 +1,19 @@
 """Videos that are too large for JSON come in other ways, and uploads take bounded memory."""
 
+import asyncio
 import json
 
 import grpc
 import pytest
+from starlette.exceptions import HTTPException
+from starlette.requests import Request
 
 from aiprod_client import VideoSettings, routes
 from aiprod_client.grpc_client import GrpcClient, ask_for
 from aiprod_client.video_pb2 import UploadMediaRequest
 from aiprod_components.errors import InvalidRequestError, RateLimitedError
 from deployments.api.http import bodies
+from deployments.api.http.bodies import read_body
 from deployments.service.parsing.body import MAX_BYTES
 from deployments.service.upload_budget import UploadBudget
 from tests.support.bodies import footage, video_url
@@ -90,3 +94,13 @@ def test_a_tenant_gets_half_of_the_room_and_an_ended_request_none():
         with pytest.raises(RateLimitedError):
             second(1)
         other(100)
+
+
+@pytest.mark.parametrize("kind", ["multipart/form-data; boundary=x", "application/json"])
+def test_a_body_that_declares_too_many_bytes_is_refused_before_it_is_read(kind):
+    async def receive():
+        raise AssertionError("it was read")
+
+    request = Request({"type": "http", "headers": [(b"content-type", kind.encode()), (b"content-length", b"9000000000")]}, receive)
+    with pytest.raises(HTTPException, match="413: the body must be at most"):
+        asyncio.run(read_body(request, charge=lambda size: None))
