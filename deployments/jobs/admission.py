@@ -19,7 +19,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from typing import Any
 
-from sqlalchemy import Connection, bindparam, delete, func, insert, select, update
+from sqlalchemy import Connection, and_, bindparam, delete, func, insert, select, update
 
 from aiprod_components.errors import IdempotencyError, QueueFullError, QuotaError, QuotaTooSmallError
 from deployments.config.settings import QueueArgs
@@ -65,8 +65,10 @@ BY_KEY = select(*JOB_COLUMNS).where(jobs.c.tenant == bindparam("tenant"), jobs.c
 # The parameter `until` is the last hour that is too old to count.
 ADD_SPENDING = Upsert(spending, lambda new: {"cost": spending.c.cost + new.cost}, returning=(spending.c.cost,))
 _own = spending.c.tenant == bindparam("tenant")
+# Hours that a wrong clock has dated far ahead do not count, or they would use the quota up until then.
+_is_recent = and_(spending.c.hour > bindparam("until"), spending.c.hour <= bindparam("until") + 2 * QUOTA_HOURS)
 DELETE_OLD_SPENDING = delete(spending).where(_own, spending.c.hour <= bindparam("until"))
-SUM_SPENDING = select(func.sum(spending.c.cost)).where(_own, spending.c.hour > bindparam("until"))
+SUM_SPENDING = select(func.sum(spending.c.cost)).where(_own, _is_recent)
 # The current time, and the tenant's own quota if it has one.
 QUOTA = select(Clock(), select(tenants.c.max_cost_per_day).where(tenants.c.tenant == bindparam("tenant")).scalar_subquery())
 ADD_JOB = insert(jobs).returning(*JOB_COLUMNS)

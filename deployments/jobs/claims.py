@@ -45,7 +45,7 @@ from sqlalchemy import (
 from sqlalchemy.sql.dml import ReturningUpdate
 
 from deployments.config.settings import QueueArgs
-from deployments.jobs.db.clock import Clock, later_of
+from deployments.jobs.db.clock import MAX_SECONDS_AHEAD, Clock, later_of
 from deployments.jobs.db.database import Upsert
 from deployments.jobs.records import IN_PROGRESS, Job
 from deployments.jobs.tables import (
@@ -302,9 +302,15 @@ def _runnable(tenant: Any, family: Any, job_class: JobClass, missing: frozenset[
     return (
         select(jobs.c.id)
         .where(is_queued, IS_OF_CLASS[job_class], jobs.c.tenant == tenant, jobs.c.family == family)
-        .where(jobs.c.not_before <= Clock(), *(~needs_stage(stage_id) for stage_id in sorted(missing)))
+        .where(_is_due(), *(~needs_stage(stage_id) for stage_id in sorted(missing)))
         .order_by(*ORDER[job_class])
     )
+
+
+def _is_due() -> ColumnElement[bool]:
+    """Return the condition that a queued job need not wait. Only a retry waits for a time, so the clock holds no new job."""
+    is_misdated = jobs.c.not_before > Clock() + MAX_SECONDS_AHEAD
+    return and_(has_its_inputs, or_(jobs.c.attempt == 0, jobs.c.not_before <= Clock(), is_misdated))
 
 
 def _running(tenant: ColumnElement[str], job_class: JobClass) -> ScalarSelect[int]:

@@ -6,10 +6,10 @@ This module also has the lock that makes a tenant create its jobs, batches and f
 import math
 from dataclasses import asdict, dataclass
 
-from sqlalchemy import Connection, select
+from sqlalchemy import Connection, case, select
 
 from aiprod_components.errors import ConfigError
-from deployments.jobs.db.clock import Clock, later_of
+from deployments.jobs.db.clock import MAX_SECONDS_AHEAD, Clock, later_of
 from deployments.jobs.db.database import Database, Upsert
 from deployments.jobs.tables import api_keys, tenants
 
@@ -33,7 +33,9 @@ TENANT_COLUMNS = [tenants.c[name] for name in Tenant.__dataclass_fields__]
 PUT = Upsert(tenants, lambda new: {column.name: new[column.name] for column in TENANT_COLUMNS})
 # The creation time of the tenant's next job, batch or file: now, but at least MIN_GAP_SECONDS after the previous creation.
 # `Clock()` is the database's current time, as an SQL expression.
-NEXT_TIME = {"last_created_at": later_of(tenants.c.last_created_at + MIN_GAP_SECONDS, Clock())}
+# So the order survives a step back of the clock. But one wrong reading must not date all later rows.
+_after_last = case((tenants.c.last_created_at < Clock() + MAX_SECONDS_AHEAD, tenants.c.last_created_at + MIN_GAP_SECONDS))
+NEXT_TIME = {"last_created_at": later_of(_after_last, Clock())}
 # Lock the tenant's row in `tenants` by writing NEXT_TIME into it. A missing row is created with the current time.
 LOCK = Upsert(tenants, lambda new: NEXT_TIME, returning=(tenants.c.last_created_at,), last_created_at=Clock())
 # Tenants that an operator has stopped from running jobs.

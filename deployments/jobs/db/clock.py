@@ -6,6 +6,9 @@ from sqlalchemy import ColumnElement, Double, case
 from sqlalchemy.ext.compiler import compiles
 from sqlalchemy.sql.functions import FunctionElement
 
+# A stored time that lies further ahead than this was read from a wrong clock, and is not waited for.
+MAX_SECONDS_AHEAD = 86_400.0
+
 
 class Clock(FunctionElement[float]):
     """The current time when a statement runs. The transaction's start time is not used: it may be stale after a wait for a lock."""
