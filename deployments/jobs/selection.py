@@ -1,13 +1,15 @@
-"""Turn an operator's filters into the SQL condition for the jobs that match them."""
+"""Turn filters into the SQL condition for the jobs that match them."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from sqlalchemy import JSON, ColumnElement, Text, and_, cast, func, select, true, type_coerce
+from sqlalchemy import JSON, ColumnElement, Text, and_, case, cast, func, not_, select, true, type_coerce
 
-from deployments.jobs.records import FAILED, LIVE
-from deployments.jobs.store import shown_status
-from deployments.jobs.tables import is_claimed, is_failed, is_queued, jobs
+from deployments.jobs.records import CANCELLED, FAILED, LIVE, QUEUED
+from deployments.jobs.tables import is_cancelled, is_claimed, is_failed, is_queued, jobs
+
+# The status that clients see: a claimed job counts as queued until a stage has begun.
+shown_status = case((and_(is_claimed, not_(jobs.c.begun)), QUEUED), else_=jobs.c.status)  # must agree with `Job.shown_status`
 
 # `error_code` is the SQL expression for the code in a job's JSON error. PostgreSQL refuses to read any field of a JSON text
 # that contains \u0000 or a lone surrogate. An error's message may contain either. So each \u is first replaced with a harmless \n.
@@ -25,6 +27,13 @@ is_live = and_(
     jobs.c.id.in_(select(_live.id)),
     jobs.c.created_at >= select(func.min(_live.created_at + 0)).scalar_subquery(),
 )
+
+
+def has_status(status: str) -> ColumnElement[bool]:
+    """Return the condition for a status that clients see, written so that no index leads through the completed jobs to others."""
+    if status in LIVE:
+        return and_(is_live, shown_status == status)
+    return {FAILED: is_failed, CANCELLED: is_cancelled}.get(status, jobs.c.status == status)
 
 
 @dataclass(frozen=True)
@@ -65,11 +74,9 @@ class Selection:
         conditions += [jobs.c.id.in_(ids) for ids in (self.ids, self.confirmed) if ids is not None]
         if self.id is not None:
             conditions.append(jobs.c.id.startswith(self.id, autoescape=True))
-        if self.status in LIVE:
-            conditions += [is_live, shown_status == self.status]
-        elif self.status is not None:
-            conditions.append(jobs.c.status == self.status)
-        if self.status == FAILED or self.error is not None:
+        if self.status is not None:
+            conditions.append(has_status(self.status))
+        if self.error is not None:
             conditions.append(is_failed)  # for its index
         time = func.coalesce(jobs.c.completed_at, jobs.c.created_at)
         if self.since is not None:

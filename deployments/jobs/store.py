@@ -11,7 +11,7 @@ In their comments, `seconds`, `kept_seconds`, `ids` and `claims` are bound param
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Literal
 
-from sqlalchemy import ColumnElement, Connection, Double, and_, bindparam, case, delete, func, not_, select, tuple_, update
+from sqlalchemy import ColumnElement, Connection, Double, and_, bindparam, delete, func, select, tuple_, update
 from sqlalchemy.sql.dml import ReturningUpdate
 
 from aiprod_components.errors import ConflictError
@@ -41,6 +41,7 @@ from deployments.jobs.records import (
     QueuePoll,
     StepReceipt,
 )
+from deployments.jobs.selection import has_status
 from deployments.jobs.tables import awaited_videos, is_claimed, is_paused, is_queued, jobs
 from deployments.jobs.tenants import PAUSED_TENANTS
 from deployments.jobs.transitions import (
@@ -56,8 +57,6 @@ from deployments.jobs.transitions import (
 from deployments.scheduling.job_priority import JobClass
 from deployments.scheduling.queue import Slots, TenantTurn, choose_turns
 
-# The status that clients see: a claimed job counts as queued until a stage has begun.
-shown_status = case((and_(is_claimed, not_(jobs.c.begun)), QUEUED), else_=jobs.c.status)  # must agree with `Job.shown_status`
 MAX_PARAMETERS = 10_000  # max bound parameters per statement; SQLite allows 32,766
 # The column values of a failed job, which expires `kept_seconds` from now. `Clock()` is the database's current time.
 _after_retention = Clock() + bindparam("kept_seconds", type_=Double)
@@ -432,7 +431,7 @@ class JobStore:
 
         `status` is the one that clients see (None: any). Raises NotFoundError for an unknown `after`.
         """
-        wanted = select(*JOB_COLUMNS) if status is None else select(*JOB_COLUMNS).where(shown_status == status)
+        wanted = select(*JOB_COLUMNS) if status is None else select(*JOB_COLUMNS).where(has_status(status))
         if family is not None:
             wanted = wanted.where(jobs.c.family == family)
         with self._database.read() as connection:

@@ -25,10 +25,11 @@ from sqlalchemy import (
     false,
     func,
     literal_column,
+    or_,
     select,
 )
 
-from deployments.jobs.records import FAILED, FINAL, LIVE
+from deployments.jobs.records import CANCELLED, FAILED, FINAL, LIVE
 from deployments.scheduling.job_priority import JobClass
 
 # Naming patterns for primary keys, indexes and check constraints.
@@ -123,7 +124,7 @@ jobs = Table(
 )
 # Literals, not parameters: otherwise the planner does not see that the partial indexes below contain all these rows.
 is_queued, is_claimed = (jobs.c.status == literal_column(f"'{status}'") for status in LIVE)
-is_failed = jobs.c.status == literal_column(f"'{FAILED}'")
+is_failed, is_cancelled = (jobs.c.status == literal_column(f"'{status}'") for status in (FAILED, CANCELLED))
 queued_at = func.coalesce(jobs.c.retried_at, jobs.c.created_at)  # as `Job.queued_at`
 is_interactive = jobs.c.deadline.is_(None)  # no index has it: each batch has only a few live jobs to read past
 IS_OF_CLASS = {JobClass.INTERACTIVE: is_interactive, JobClass.BATCH: ~is_interactive}
@@ -141,6 +142,8 @@ Index(None, jobs.c.expires_at)
 _by_age = (jobs.c.created_at, jobs.c.id)  # an operator's pages
 Index(None, *_by_age)
 Index("ix_jobs_failed", *_by_age, sqlite_where=is_failed, postgresql_where=is_failed)
+_is_unsuccessful = or_(is_failed, is_cancelled)
+Index("ix_jobs_unsuccessful", jobs.c.tenant, jobs.c.status, *_by_age, sqlite_where=_is_unsuccessful, postgresql_where=_is_unsuccessful)
 
 # The videos that jobs wait for; `awaited.py` explains the columns.
 awaited_videos = Table(

@@ -28,6 +28,7 @@ from deployments.jobs.db.database_errors import (
     redact_values,
 )
 from deployments.jobs.db.database_url import parse_url, show_url
+from deployments.jobs.db.interruption import INTERRUPTION
 from deployments.jobs.db.pool import CONNECTIONS
 from deployments.jobs.db.postgresql_engine import make_postgresql_engine
 from deployments.jobs.db.sqlite_backups import SqliteBackups
@@ -164,8 +165,9 @@ class Database:
         """Run a transaction, and translate the driver's transient errors."""
         if not self._connections.acquire(timeout=CONNECTION_SECONDS):
             raise DatabaseUnavailableError(UNREACHABLE)
+        interruption = INTERRUPTION.get()
         try:
-            with engine.begin() as connection:
+            with engine.begin() as connection, nullcontext() if interruption is None else interruption.watching(connection):
                 yield connection
         except DatabaseReplacedError:
             self._log_trouble("the job database was removed or replaced", self.name)

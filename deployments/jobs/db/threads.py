@@ -10,6 +10,7 @@ from functools import partial
 
 from aiprod_components.errors import DatabaseUnavailableError
 from deployments.jobs.db.database import COMMIT_DEADLINE, UNREACHABLE, Database
+from deployments.jobs.db.interruption import INTERRUPTION, Interruption
 
 # The connection pool has more connections than this, since heartbeats and the artifact store's threads need some too.
 THREADS = 12
@@ -40,8 +41,19 @@ async def in_writing_thread[T](database: Database, call: Callable[..., T], /, *a
     return await _run(threads, partial(call, *arguments), WAIT_SECONDS)
 
 
-async def _run[T](threads: ThreadPoolExecutor, call: Callable[[], T], seconds: float) -> T:
+async def read_interruptibly[T](threads: ThreadPoolExecutor, call: Callable[[], T], *, seconds: float) -> T:
+    """Run a long read in one of the caller's own `threads`. A cancellation or a timeout stops its queries."""
+    interruption = Interruption()
+    try:
+        return await _run(threads, call, seconds, interruption)
+    except asyncio.CancelledError, DatabaseUnavailableError:
+        asyncio.get_running_loop().run_in_executor(None, interruption.request)
+        raise
+
+
+async def _run[T](threads: ThreadPoolExecutor, call: Callable[[], T], seconds: float, interruption: Interruption | None = None) -> T:
     context = copy_context()
+    context.run(INTERRUPTION.set, interruption)
     context.run(COMMIT_DEADLINE.set, time.monotonic() + seconds - COMMIT_SECONDS)
     async with database_limit(seconds):
         return await asyncio.get_running_loop().run_in_executor(threads, context.run, call)

@@ -6,8 +6,10 @@ These are the queries behind reports such as a tenant's usage, which may read mi
 import asyncio
 from collections import defaultdict
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
-from deployments.jobs.db.threads import database_limit, in_database_thread
+from deployments.jobs.db.threads import database_limit, read_interruptibly
 
 REPORT_SECONDS = 60.0  # the timeout of a query, including its wait in the queue
 
@@ -19,7 +21,8 @@ class ReportQueue:
         # A query first takes its tenant's lock, so each tenant has at most one query waiting for `_running`.
         self._of_tenant = defaultdict[str, asyncio.Lock](asyncio.Lock)
         self._running = asyncio.Lock()
+        self._thread = ThreadPoolExecutor(1, "database-reports")  # so that no report takes a thread from polls
 
     async def run[T](self, query: Callable[..., T], /, *arguments: object, tenant: str) -> T:
         async with database_limit(REPORT_SECONDS), self._of_tenant[tenant], self._running:
-            return await in_database_thread(query, *arguments, seconds=REPORT_SECONDS)
+            return await read_interruptibly(self._thread, partial(query, *arguments), seconds=REPORT_SECONDS)

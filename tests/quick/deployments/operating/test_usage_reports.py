@@ -3,6 +3,7 @@
 import asyncio
 import csv
 import io
+import threading
 from dataclasses import replace
 from datetime import datetime
 
@@ -137,9 +138,16 @@ def test_what_cannot_be_reported_is_refused_by_name(site, monkeypatch):
 def test_a_tenants_many_reports_hold_up_anothers_only_once():
     queue = ReportQueue()
     made = []
+    all_wait = threading.Event()
+
+    def report(name):
+        all_wait.wait()
+        made.append(name)
 
     async def ask():
-        await asyncio.gather(*(queue.run(made.append, name, tenant=name) for name in "aaab"))
+        reports = asyncio.gather(*(queue.run(report, name, tenant=name) for name in "aaab"))
+        asyncio.get_running_loop().call_soon(all_wait.set)
+        await reports
 
     asyncio.run(ask())
     assert "".join(made) == "abaa"
