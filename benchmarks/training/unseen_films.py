@@ -2,7 +2,7 @@
 
 python -m benchmarks.training.unseen_films --films FILMS --folder FOLDER [--settings "refiner.steps=2000"]
 
-`real_film.py` says where the films are. Repeating it resumes. Writes results/unseen_films.json.
+`real_film.py` says where the films are. Repeating it resumes. Writes results/unseen_films.json and docs/unseen_films.png.
 """
 
 import json
@@ -10,13 +10,15 @@ import random
 import shlex
 import sys
 from collections.abc import Mapping, Sequence
-from itertools import product
+from itertools import cycle, islice, product
 from pathlib import Path
 from statistics import fmean
 from typing import Any
 
 import torch
 import torch.nn.functional as F
+from einops import rearrange
+from PIL import Image
 
 from aiprod import VideoGenerator, VideoSettings
 from aiprod.training.pretrain.camera_moves import MAX_STILL_MOTION, CameraMotion, camera_motion
@@ -35,7 +37,7 @@ from aiprod_components.models.aiprod_v2.video_vae import VideoVAE, VideoVAEConfi
 from aiprod_components.models.checkpoint import load_model
 from aiprod_components.models.dinov2 import DINOv2
 from aiprod_components.stages import make_stage
-from benchmarks.measuring import read_options, save
+from benchmarks.measuring import ROOT, read_options, save
 from benchmarks.training.new_model import train_tiny
 from benchmarks.training.real_film import CPU, HELD_OUT, read_stretched
 
@@ -62,6 +64,7 @@ WIDTH, HEIGHT, NUM_FRAMES, FRAME_RATE = 128, 96, 17, 16.0
 CROPS = 120  # of each film
 SMALLEST_CROP = 0.35  # of a film's sides
 SPANS = 6  # of an unseen film
+SHOWN = 8  # videos in the strip
 SEEDS = 2  # of each caption and move
 
 
@@ -78,6 +81,15 @@ def main() -> None:
     }
     sys.stdout.write(json.dumps(figures, indent=2) + "\n")
     save("unseen_films", {"settings": options.settings, **figures}, packages=("torch",))
+    draw_strip(model).save(ROOT / "docs/unseen_films.png")
+
+
+def draw_strip(model: Path) -> Image.Image:
+    """Return three frames of each of the first videos for the captions, none of them chosen."""
+    with VideoGenerator.from_pretrained(model, device="cpu") as generator:
+        captions = islice(cycle(CAPTIONS.values()), SHOWN)
+        videos = [decode_video(generator.generate(caption, VideoSettings(seed=seed)).data) for seed, caption in enumerate(captions)]
+    return Image.fromarray(rearrange(torch.stack(videos)[:, :: NUM_FRAMES // 2], "b t h w c -> (t h) (b w) c").numpy())
 
 
 def write_crops(films: Path, folder: Path) -> None:

@@ -29,6 +29,8 @@ from aiprod_components.models.tiny_decoder_file import TinyDecoderConfig
 CONDITIONING_PROBABILITIES = ConditioningProbabilities(first=0.15, beginning=0.15, stills=0.2)
 # Regex for the layers of a LoRA that covers the whole transformer. `leave` is the name of its output layers.
 ALL_LAYERS = "attention|feed_forward|convolution|leave"
+# A camera move shifts the image from frame to frame. So its LoRA also needs the layers that see neighbouring frames, and positions.
+CAMERA_LAYERS = rf"{ALL_LAYERS}|^image\.|^from_stem|^to_head|^absolute"
 # The VAE has a "linear code": a PCA of pixel blocks, to which the VAE's layers add a correction. The PCA is fitted
 # before training, on at most this many crops of clips.
 MAX_FITTED_CROPS = 4096
@@ -128,7 +130,7 @@ def camera_recipe(recipe: ModelRecipe, part: str) -> FlowRecipe:
         start_from="denoiser",
         sigmas=recipe.preset.sigmas,
         given=CONDITIONING_PROBABILITIES,
-        camera=Camera(move=CAMERA_PARTS[part], rank=recipe.preset.rank, modules=ALL_LAYERS),
+        camera=Camera(move=CAMERA_PARTS[part], rank=recipe.preset.rank, modules=CAMERA_LAYERS),
         **_common_fields(recipe, part),
     )
 
