@@ -67,7 +67,7 @@ class Trainer:
         names = rng.choices(FITTED, k=WINDOWS)
         self._code = source.code
         self._windows = Windows(torch.cat([source.code.encode(source.cut([name], rng)) for name in names]), names)
-        (self._unseen,) = source.held_out()
+        self._unseen: Any = source.held_out()[0]
 
     def train_for(self, recipe: ModelRecipe, *, seconds: float) -> dict[str, float]:
         """Train for about these CPU seconds, and return the losses on the unseen films."""
