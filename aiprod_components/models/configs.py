@@ -40,6 +40,7 @@ class BackboneConfig:
     # Tokens are multiplied by this factor before the first block. All blocks normalize their input, so the effect is
     # that every block's update is divided by this factor.
     input_scale: float = 1.0
+    initial_gate: float = 0.0  # the first value of each block's gates; at 0, a block passes its input on until it is trained
     pooled_text: bool = False  # whether the mean of the prompt's embeddings modulates all blocks, as the noise level does
     absolute_positions: bool = False  # whether each token is told where it lies, beside the rotary embedding's distances
     image_layers: bool = False  # whether a stem and a head convolve the latents' image; see `aiprod_v2/image_layers.py`

@@ -35,7 +35,8 @@ PHASE = "complex"  # the longest phase, whose batch and learning rate are used
 FORMAT_6: Mapping[str, Any] = {
     **FORMAT_6_FIELDS["tiny"],
     "patch": 2,
-    "design": dict.fromkeys(VIDEO_FIELDS, False),
+    "design": dict.fromkeys((*VIDEO_FIELDS, "open_gates"), False),
+    "rate_hold": 0,
     PHASE: {"batch": PARTS[PHASE].batch, "learning_rate": PARTS[PHASE].learning_rate * TINY.rate_factor},
 }
 NARROW = {"width": 64, "heads": 2, "attention_blocks": 30, "convolution_blocks": 18}
@@ -91,7 +92,7 @@ class Trainer:
             start_from=None,
             sigmas=recipe.noise_levels,
             given=ConditioningProbabilities(first=0, beginning=0, stills=0),
-            schedule=RecipeSchedule(steps=steps, learning_rate=settings.learning_rate, warmup=0.03),
+            schedule=RecipeSchedule(steps=steps, learning_rate=settings.learning_rate, warmup=0.03, hold=recipe.rate_hold),
             precision="float32",
             threads=1,
         )

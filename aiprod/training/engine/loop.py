@@ -66,16 +66,18 @@ class Schedule(Strict):
     steps: PositiveInt
     learning_rate: PositiveFloat
     warmup: float = 0.05  # fraction of the steps
+    hold: float = 0.0  # the rate begins to fall after this fraction of the steps, and not before the warm-up has ended
     gradient_clip: PositiveFloat = 1.0  # max norm of the gradient
     ema_decay: float = 0.999
     checkpoint_every_seconds: PositiveFloat = 180
 
     def rate_at(self, step: int) -> float:
-        """Return the learning rate of a step: linear warm-up, then half a cosine down to a hundredth of the peak."""
+        """Return the learning rate of a step: linear warm-up, the peak until `hold`, then half a cosine down to a hundredth of the peak."""
         progress = (step + 1) / self.steps
         if progress < self.warmup:
             return self.learning_rate * progress / self.warmup
-        decay_progress = (progress - self.warmup) / (1 - self.warmup)
+        decay_start = max(self.warmup, self.hold)
+        decay_progress = max(progress - decay_start, 0.0) / (1 - decay_start)
         cosine = math.cos(math.pi * decay_progress)  # falls from 1 to -1
         fraction_of_peak = 0.01 + 0.99 * 0.5 * (1 + cosine)  # falls from 1 to 0.01
         return self.learning_rate * fraction_of_peak

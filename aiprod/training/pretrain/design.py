@@ -13,6 +13,8 @@ from aiprod_components.files.written_values import Strict
 from aiprod_components.models.configs import BackboneConfig, VideoVAEConfig
 
 HEAD_WIDTH_MULTIPLE = 8  # which attention kernels need
+OPEN_GATE = 0.3
+BLOCKS_PER_SCALE = 4  # with open gates, so many blocks need no scaling of their input
 VIDEO_FIELDS = {"pooled_text", "absolute_positions", "image_layers"}
 
 
@@ -27,6 +29,7 @@ class Design(Strict):
     cross_gate: bool = False  # give cross-attention a learnt gate that starts at zero
     scaled_input: bool = False  # multiply the backbone's input by its number of blocks
     pixel_filter: bool = False  # sharpen the frames that the VAE's linear (PCA) path decodes; see `PixelFilter`
+    open_gates: bool = False  # let the blocks of the denoiser count from the first step, and scale its input by a quarter as much
     # These three are for the denoiser and the refiner, and `BackboneConfig` explains them.
     pooled_text: bool = False
     absolute_positions: bool = False
@@ -35,10 +38,13 @@ class Design(Strict):
     @staticmethod
     def of(backbone: BackboneConfig, vae: VideoVAEConfig) -> "Design":
         """Return the design that a trained model's configs have."""
+        is_open = backbone.initial_gate > 0
+        blocks = backbone.attention_blocks + backbone.convolution_blocks
         return Design(
             skip=backbone.skip,
             cross_gate=backbone.cross_gate,
-            scaled_input=backbone.input_scale != 1,
+            scaled_input=backbone.input_scale != 1 or (is_open and blocks <= BLOCKS_PER_SCALE),
+            open_gates=is_open,
             pixel_filter=vae.pixel_filter,
             **{name: getattr(backbone, name) for name in VIDEO_FIELDS},
         )
@@ -50,7 +56,10 @@ class Design(Strict):
 
     def video_backbone(self, config: BackboneConfig) -> BackboneConfig:
         """Return the config of a denoiser or a refiner with this design applied."""
-        return replace(self.backbone(config), **self.model_dump(include=VIDEO_FIELDS))
+        config = replace(self.backbone(config), **self.model_dump(include=VIDEO_FIELDS))
+        if not self.open_gates:
+            return config
+        return replace(config, initial_gate=OPEN_GATE, input_scale=max(config.input_scale / BLOCKS_PER_SCALE, 1.0))
 
     def vae(self, config: VideoVAEConfig) -> VideoVAEConfig:
         """Return a VAE's config with this design applied."""
@@ -78,5 +87,12 @@ class Dimensions(Strict):
 
 
 RECOMMENDED = Design(
-    skip=1.0, cross_gate=True, scaled_input=True, pixel_filter=True, pooled_text=True, absolute_positions=True, image_layers=True
+    skip=1.0,
+    cross_gate=True,
+    scaled_input=True,
+    pixel_filter=True,
+    open_gates=True,
+    pooled_text=True,
+    absolute_positions=True,
+    image_layers=True,
 )

@@ -217,7 +217,11 @@ def _going_on(made: BaseRecipe, part: str) -> dict[str, Any]:
 def _common_fields(recipe: ModelRecipe, part: str) -> dict[str, Any]:
     settings = recipe.parts[part]
     schedule = RecipeSchedule(
-        steps=settings.steps, learning_rate=settings.learning_rate, warmup=0.03, checkpoint_every_seconds=recipe.save_every_seconds
+        steps=settings.steps,
+        learning_rate=settings.learning_rate,
+        warmup=0.03,
+        hold=recipe.rate_hold if part in PHASES else 0.0,
+        checkpoint_every_seconds=recipe.save_every_seconds,
     )
     return {
         "schedule": schedule,

@@ -28,7 +28,8 @@ MIN_SIDE = 64
 # A long video is made in chunks. A chunk repeats nine frames of the previous chunk, so it must have more than nine.
 # A chunk of the minimum length adds eight new frames.
 MIN_FRAMES = 17
-CAPTION_NOISE = 1.5
+CAPTION_NOISE = 0.5
+RATE_HOLD = 0.6
 OPTIONAL_PARTS = tuple(name for name in PARTS if name not in REQUIRED)
 # Stage 2 starts at the noise level `refinement_sigmas[0]`, a field of the recipe below. In training, the refiner starts
 # at a random level between these multiples of that level.
@@ -90,6 +91,7 @@ class ModelRecipe(Strict):
     noise_levels: NoiseLevels  # of the denoiser in training
     full_fraction: float = Field(ge=0, le=1)  # of the denoiser's batches, that have the full resolution
     caption_noise: float = Field(default=0, ge=0, allow_inf_nan=False)  # the strength of `CaptionNoise`; new runs set CAPTION_NOISE
+    rate_hold: float = Field(default=0, ge=0, lt=1)  # the fraction of each phase at its full learning rate; new runs set RATE_HOLD
     refinement_sigmas: Sigmas | None = None  # the noise levels of stage 2 (None: those of the size's `model`)
     choose_stage_2: bool = False  # serve the schedule that is best on held-out clips; new runs set it, stored recipes lack it
     sound: bool = True
@@ -197,6 +199,7 @@ def default_fields(name: object, user_settings: Mapping[str, Any]) -> dict[str, 
         "noise_levels": size.sigmas.model_dump(),
         "full_fraction": size.full_fraction,
         "caption_noise": CAPTION_NOISE,
+        "rate_hold": RATE_HOLD,
         "refinement_sigmas": list(size.refinement_sigmas),
         "max_spans": None,
         "parts": parts,

@@ -98,13 +98,13 @@ TINY = Size(
     optimizer="muon",
     rate_factor=20.0,
     steps={
-        "vae": 400,
+        "vae": 200,
         "simple": 200,
         "compound": 200,
-        "complex": 7000,
+        "complex": 6000,
         "edge_cases": 100,
         "refinement": 50,
-        "upsampler": 1500,
+        "upsampler": 600,
         "refiner": 300,
         "distilled": 400,
         "canny": 300,
@@ -129,7 +129,7 @@ TINY = Size(
     control_spans=32,
     camera_spans=1000,
     refinement_sigmas=(0.1, 0.05, 0.0),  # started at a higher level, this small refiner overlays a static texture
-    rates=dict.fromkeys(("simple", "compound", "complex"), 3e-3),
+    rates=dict.fromkeys(("simple", "compound", "complex"), 4e-3),
 )
 
 SPECIFIED = Size(

@@ -207,9 +207,11 @@ class FeedForward(nn.Sequential):
 class Modulation(nn.Module):
     """Shift, scale and gate for the two halves of a block: the shared timestep embedding plus the block's own table."""
 
-    def __init__(self, width: int) -> None:
+    def __init__(self, width: int, *, gate: float = 0.0) -> None:
         super().__init__()
-        self.table = nn.Parameter(torch.randn(6, width) * width**-0.5)
+        table = torch.randn(6, width) * width**-0.5
+        table[2::3] += gate
+        self.table = nn.Parameter(table)
 
     def forward(self, time: Float[Tensor, "B N 6 W"]) -> tuple[Tensor, ...]:
         return (time + self.table).unbind(dim=2)
@@ -262,10 +264,10 @@ class AttentionBlock(nn.Module):
     def __init__(self, config: BackboneConfig) -> None:
         super().__init__()
         self.skip = config.skip
-        self.modulation = Modulation(config.width)
+        self.modulation = Modulation(config.width, gate=config.initial_gate)
         self.self_attention = SelfAttention(config.width, config.heads)
         self.cross_attention = CrossAttention(config.width, config.heads)
-        self.cross_gate = nn.Parameter(torch.zeros(config.width)) if config.cross_gate else None
+        self.cross_gate = nn.Parameter(torch.full((config.width,), config.initial_gate)) if config.cross_gate else None
         self.feed_forward = FeedForward(config.width, config.feed_forward)
 
     def forward(self, x: Tensor, time: Tensor, rope: Rotation, prompt: Prompt, scales: Tensor | None) -> Tensor:
@@ -290,7 +292,7 @@ class ConvolutionBlock(nn.Module):
     def __init__(self, config: BackboneConfig) -> None:
         super().__init__()
         self.skip = config.skip
-        self.modulation = Modulation(config.width)
+        self.modulation = Modulation(config.width, gate=config.initial_gate)
         self.convolution = Conv3d(config.width, config.width, 3, padding=1)
         self.feed_forward = FeedForward(config.width, config.feed_forward)
 

@@ -32,6 +32,7 @@ def released(recipe):
         "noise_levels",
         "full_fraction",
         "caption_noise",
+        "rate_hold",
         "refinement_sigmas",
         "depth_estimator",
         "pose_estimator",
@@ -70,7 +71,7 @@ def test_a_released_tiny_run_keeps_its_dimensions_and_its_noise_levels():
 def test_only_new_runs_add_noise_to_captions():
     new = new_recipe("tiny")
     strengths = [[RECIPES[part](recipe, part).caption_noise for part in ("complex", "refiner")] for recipe in (new, released(new))]
-    assert strengths == [[1.5, 1.5], [0, 0]]
+    assert strengths == [[0.5, 0.5], [0, 0]]
 
 
 def test_caption_noise_follows_its_seed_and_the_size_of_the_states():
