@@ -10,6 +10,7 @@ import torch.nn.functional as F
 from aiprod.training.estimate.steps import forward_flops
 from aiprod.training.objectives.backbones import make_tokens
 from aiprod.training.objectives.prompts import CaptionNoise, context_of
+from aiprod.training.pretrain.design import Design
 from aiprod.training.pretrain.part_recipes import RECIPES
 from aiprod.training.pretrain.recipe import ModelRecipe
 from aiprod.training.pretrain.sizes import SIZES
@@ -83,9 +84,26 @@ def test_caption_noise_follows_its_seed_and_the_size_of_the_states():
     assert torch.corrcoef(added.transpose(0, 1).flatten(1))[0, 1].item() == pytest.approx(0.25 / 1.25, abs=0.02)
 
 
+def test_a_new_phase_holds_its_learning_rate_and_a_released_one_lowers_it_at_once():
+    new = new_recipe("tiny", complex={"steps": 1000, "learning_rate": 1.0})
+    rates = [[RECIPES["complex"](recipe, "complex").schedule.rate_at(step) for step in (514, 799, 999)] for recipe in (new, released(new))]
+    assert rates[0] == pytest.approx([1.0, 0.505, 0.01]) and rates[1][0] == pytest.approx(0.505)
+
+
+@pytest.mark.parametrize("name", SIZES)
+def test_the_design_is_read_back_from_a_models_configs(name):
+    for recipe in (new_recipe(name), new_recipe(name, design={"open_gates": False}), released(new_recipe(name))):
+        assert Design.of(recipe.preset.backbone, recipe.preset.vae) == recipe.design
+
+
+def test_open_gates_let_an_untrained_block_change_its_tokens():
+    closed, opened = (new_recipe("tiny", design={"open_gates": each, "scaled_input": False}).preset.backbone for each in (False, True))
+    assert 1 - share_of_input(opened) > 3 * (1 - share_of_input(closed))
+
+
 def test_the_audio_follows_the_users_dimensions():
     size = new_recipe("small", dimensions={"width": 96, "attention_blocks": 3}).preset
-    assert (size.backbone.width, size.backbone.heads, size.backbone.input_scale) == (96, 6, 3 + 6)
+    assert (size.backbone.width, size.backbone.heads, size.backbone.input_scale) == (96, 6, (3 + 6) / 4)
     assert (size.sound_stream.video_width, size.sound_stream.sound.attention_blocks) == (96, 3)
 
 
