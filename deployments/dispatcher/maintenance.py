@@ -12,6 +12,7 @@ from aiprod_components.errors import StorageFullError, StoreRefusedError
 from aiprod_components.kernels.freed_memory import return_freed_memory
 from deployments.autoscaling.publisher import LiveWorkPublisher
 from deployments.config.settings import ApiArgs, DispatcherConfig
+from deployments.dispatcher.clock_watch import ClockWatch
 from deployments.dispatcher.known_stages import KnownStages
 from deployments.dispatcher.stranded import StrandedJobs
 from deployments.dispatcher.telemetry import DispatcherTelemetry
@@ -55,6 +56,7 @@ class Maintenance:
         self._telemetry = telemetry
         self._stages = stages
         self._eraser = Eraser(storage)
+        self._clock = ClockWatch(storage.leftovers.read_clock)
         self._revocations = storage.revocations
         self._revocations_paused_until = 0.0
         families = [family.name for family in args.families]
@@ -94,7 +96,7 @@ class Maintenance:
 
     async def fail_stranded(self) -> None:
         """Fail the queued jobs that no dispatcher has been able to take for too long."""
-        if not self.is_draining:
+        if not self.is_draining and not await in_database_thread(self._clock.is_ahead):
             self._telemetry.stranded(await in_store_thread(self._stranded.fail_overdue, self._stages.now, self.config, seconds=None))
             self._telemetry.create_stranded_series(self._stranded.unserved)
 
@@ -124,10 +126,14 @@ class Maintenance:
 
     async def clear(self) -> None:
         """Remove what batches have left, and files that no row names: a process died between the two, or a step's report was lost."""
-        await in_store_thread(self._eraser.delete_orphans, seconds=None)
+        if not await in_database_thread(self._clock.is_ahead):
+            await in_store_thread(self._eraser.delete_orphans, seconds=None)
 
     def _sweep(self) -> None:
         self._storage.database.check_identity()
+        if self._clock.is_ahead():
+            self.empty_database_log()
+            return
         self._eraser.sweep(max_bytes=self._args.cache.max_bytes)  # first: on a full disk it frees space for the others' writes
         self._storage.database.run_deletion(self._storage.outbox.purge, DELIVERY_RETENTION_SECONDS)
         self._storage.database.run_deletion(self._storage.ended.purge, self._args.analytics.kept_days)

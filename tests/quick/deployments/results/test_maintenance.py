@@ -1,6 +1,7 @@
 """A dispatcher removes old records, and fails the queued jobs that nobody can take."""
 
 import asyncio
+import time
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -9,6 +10,7 @@ from sqlalchemy import update
 
 from deployments.config.settings import DispatcherConfig
 from deployments.dispatcher import stranded
+from deployments.dispatcher.clock_watch import ClockWatch
 from deployments.dispatcher.known_stages import KnownStages, StageAvailability
 from deployments.dispatcher.maintenance import Maintenance
 from deployments.dispatcher.telemetry import DispatcherTelemetry
@@ -20,6 +22,7 @@ from tests.support.deployments.jobs.samples import pass_time
 from tests.support.deployments.stages_here import new_job
 from tests.support.receipts import receipt
 
+YEAR = 365 * 86_400
 NO_REFINER = StageAvailability(families=("miniature",), missing=frozenset({"miniature.refiner"}))
 
 
@@ -30,6 +33,29 @@ def test_a_sweep_removes_expired_videos_and_records_older_than_kept_days(jobs, d
             connection.execute(update(ended_jobs).where(ended_jobs.c.id == job.id).values(day=ended_jobs.c.day - days))
     asyncio.run(Maintenance(jobs.args, jobs.storage, DispatcherTelemetry("one"), cluster=RAY, stages=KnownStages({}, RAY)).sweep())
     assert jobs.files == [] and sum(day.completed for day in jobs.storage.ended.analyse(1000).days) == 2
+
+
+def test_a_sweep_deletes_nothing_while_the_clock_has_jumped_ahead(jobs, monkeypatch):
+    readings = iter([0, YEAR, 0])
+    monkeypatch.setattr(jobs.storage.leftovers, "read_clock", lambda: time.time() + next(readings))
+    maintenance = Maintenance(jobs.args, jobs.storage, DispatcherTelemetry("one"), cluster=RAY, stages=KnownStages({}, RAY))
+    asyncio.run(maintenance.sweep())
+    jobs.make(retention=-1)  # as a video seems to that clock
+    asyncio.run(maintenance.sweep())
+    assert jobs.files
+    asyncio.run(maintenance.sweep())
+    assert jobs.files == []
+
+
+@pytest.mark.parametrize(
+    ("steps", "is_ahead"),
+    [([0, 60, 120], [False, False, False]), ([0, YEAR, YEAR, YEAR], [False, True, True, False]), ([0, -YEAR, 0], [False, False, False])],
+    ids=["small steps", "a jump that stays", "one reading far behind"],
+)
+def test_a_jump_of_the_clock_is_believed_after_an_hour(steps, is_ahead):
+    moments = [1500.0 * number for number in range(len(steps))]
+    watch = ClockWatch(map(sum, zip(moments, steps, strict=True)).__next__, read_monotonic=iter(moments).__next__)
+    assert [watch.is_ahead() for _ in steps] == is_ahead
 
 
 @pytest.fixture
