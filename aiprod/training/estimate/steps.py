@@ -5,7 +5,7 @@ A part is what is trained in one go: a network, such as the VAE, or one phase of
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
-from math import ceil
+from math import ceil, prod
 
 from aiprod.training.estimate.networks import (
     CAPTION_TOKENS,
@@ -30,7 +30,7 @@ from aiprod.training.pretrain.part_recipes import CONDITIONING_PROBABILITIES, ti
 from aiprod.training.pretrain.parts import CAMERA_PARTS, OPTIONAL_CONTROLS, PHASES
 from aiprod.training.pretrain.recipe import ModelRecipe
 from aiprod.training.pretrain.sizes import Crop
-from aiprod_components.models.activations import BLOCK_INPUT_BYTES, activation_bytes
+from aiprod_components.models.activations import BLOCK_INPUT_BYTES, IMAGE_BYTES_PER_LATENT, activation_bytes
 from aiprod_components.models.configs import BackboneConfig
 
 OPTIMIZER_MOMENTS = {"adamw": 2, "muon": 1}  # values of optimizer state per trained parameter
@@ -301,7 +301,12 @@ def _control(recipe: ModelRecipe, part: str) -> PartCost:
 
 def _camera(recipe: ModelRecipe, part: str) -> PartCost:
     lora = _lora(recipe, with_convolutions=True)
-    return PartCost(_with_stills(recipe, is_half=True, rows=recipe.parts[part].micro_batch, lora=lora), lora, _denoiser_weights(recipe))
+    batch = _with_stills(recipe, is_half=True, rows=recipe.parts[part].micro_batch, lora=lora)
+    if recipe.design.image_layers and not recipe.checkpointing:
+        # This LoRA changes all image layers, so each saves its input and the LoRA's inner result. That doubles what they hold.
+        latents = recipe.parts[part].micro_batch * prod(latent_grid_of(recipe, is_half=True))
+        batch = replace(batch, activations=batch.activations + latents * IMAGE_BYTES_PER_LATENT[recipe.precision, False])
+    return PartCost(batch, lora, _denoiser_weights(recipe))
 
 
 def _audio(recipe: ModelRecipe, part: str) -> PartCost:
