@@ -20,8 +20,8 @@ SHARED_NOISE_FRACTION = 0.5  # the noise that all tokens of a caption share, rel
 class CaptionNoise:
     """Adds noise to a text encoder's frozen states, at most `strength` times as large as they are.
 
-    A dataset's captions fill only a few directions of the states. Without noise, the trained layers answer the other directions
-    at random, and so fail on a prompt in other words or in another language.
+    A dataset's captions fill only a few directions of the states. The noise trains the layers to ignore the other directions,
+    which a prompt in other words or in another language has too.
     """
 
     strength: float
