@@ -323,7 +323,7 @@ class GenericDecoder(VideoDecoder):
     def vae_frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
         pieces = cast(Frames, call.clips[0]).pixels.split(FRAMES_PER_COPY, dim=1)
         for done, piece in enumerate(pieces, start=1):
-            yield piece
+            yield piece.clone()  # the frames are read-only, and a user's watermark may change what it gets
             progress.advance(done, len(pieces))
 
     def _decode(self, clip: TensorTree, progress: Progress) -> Pixels:
