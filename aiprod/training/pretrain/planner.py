@@ -148,8 +148,13 @@ def plan_model(
     if begun is not None and "max_spans" not in user_settings and not progress.rounds_left(begun) and progress.rounds_left(recipe):
         recipe = recipe.model_copy(update={"max_spans": None})  # the limit is only for resuming
     recipe, footage = _with_footage(recipe, user_settings, named=named, noted=rows, watcher=watcher, fit=fit)
-    if has_begun:
+    if begun is not None and has_begun:
         check_new_encoding(footage.clips, recipe.encoding, folder=folder)
+        if recipe.held_out != begun.held_out:
+            _check_never_trained(footage, rows)
+        if begun.sound and not recipe.sound and "sound" not in user_settings:
+            message = f"{folder} was begun with audio, and no trained clip has any now; put such a clip back, or {NEW_RUN_HINT}"
+            raise InvalidRequestError(message, field="data")
     recipe = with_workers(recipe, workers)
     if anew and progress.is_beginning_anew(named):
         watcher.say(f"{', '.join(named)} began anew before, and will resume; to begin once more, delete the checkpoints")
@@ -163,8 +168,6 @@ def plan_model(
         if folder != source:
             _check_repeated(run, begun, user_settings)
         _check_seen(run, begun)
-        if recipe.held_out != begun.held_out:
-            _check_never_trained(footage, rows)
         networks = {PARTS[part].network for part in left} | ({TEXT_ENCODER_NAME} if set(left) & set(PHASES) else set[str]())
         ModelFolder(run.output, progress).check_replaceable(
             f"{name}.{kind}" for name in sorted(networks) for kind in ("safetensors", "json")

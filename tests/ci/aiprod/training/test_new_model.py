@@ -492,12 +492,19 @@ def test_a_finished_model_is_not_ready_for_what_no_step_has_seen(change, made, f
     assert "complex" in plan(made.run, user_settings | {"complex": {"steps": 4}}, folder=None).parts_to_train
 
 
-def test_a_clip_that_was_trained_is_not_measured_as_held_out(made, tmp_path):
-    clip = plan(made.run, {}, folder=None).footage.trained[0].file
+@pytest.mark.parametrize("has_audio", [False, True])
+def test_a_clip_that_was_trained_is_not_measured_as_held_out(has_audio, made, tmp_path):
+    clip = next(span.file for span in plan(made.run, {}, folder=None).footage.trained if span.has_audio == has_audio)
     for file in (clip, clip.with_suffix(".txt")):
         shutil.copy(file, tmp_path)
     with pytest.raises(InvalidRequestError, match="which the run has trained on"):
         plan(made.run, {"held_out": str(tmp_path)}, folder=None)
+
+
+def test_a_run_that_has_lost_its_audio_asks_for_the_clips(made, footage, tmp_path):
+    clips = shutil.copytree(footage, tmp_path / "clips", ignore=shutil.ignore_patterns("rabbit-*"))
+    with pytest.raises(InvalidRequestError, match="no trained clip has any now; put such a clip back"):
+        plan(made.run, {"data": str(clips)}, folder=None)
 
 
 def test_a_trial_does_not_pass_for_the_model(made, footage):
