@@ -162,12 +162,35 @@ def _beginning_of(path: Path) -> bytes:
 
 def read_film(path: Path, shape: VideoShape, *, start: int = 0) -> UInt8[np.ndarray, "T H W 3"]:
     """Return frames in this size and rate from number `start` on: for each time the nearest one, cropped to its middle."""
+    return _stack_frames(stream_film(path, shape, start=start), shape)
+
+
+def read_films(films: Sequence[tuple[Path, VideoShape, int]]) -> list[UInt8[np.ndarray, "T H W 3"] | None]:
+    """Do what `read_film` does for each path, shape and start, in one process. Starting that takes longer than a small film.
+
+    A film that this process has not read is None. `read_film` then reads it, or says why it cannot.
+    """
+
+    def receive(shape: VideoShape, task: Task, answers: Answers) -> UInt8[np.ndarray, "T H W 3"]:
+        return _stack_frames(receive_frames(task, answers, num_frames=shape.num_frames, height=shape.height, width=shape.width), shape)
+
+    orders = [_FileTask(path, "read_film", _film_arguments(shape, start), partial(receive, shape)) for path, shape, start in films]
+    results = [None if isinstance(result, InvalidMediaError) else result for result in _read_together(orders)]
+    return results + [None] * (len(films) - len(results))
+
+
+def _stack_frames(incoming: Iterable[tuple[UInt8[np.ndarray, "H W 3"], int]], shape: VideoShape) -> UInt8[np.ndarray, "T H W 3"]:
     frames = np.empty((shape.num_frames, shape.height, shape.width, 3), np.uint8)
     filled = 0
-    for frame, times in stream_film(path, shape, start=start):
+    for frame, times in incoming:
         frames[filled : filled + times] = frame
         filled += times
     return frames[:filled]
+
+
+def _film_arguments(shape: VideoShape, start: int) -> dict[str, object]:
+    period = str(1 / exact_rate(shape.frame_rate))
+    return {"num_frames": shape.num_frames, "height": shape.height, "width": shape.width, "period": period, "start": start}
 
 
 def stream_film(path: Path, shape: VideoShape, *, start: int = 0) -> Iterator[tuple[UInt8[np.ndarray, "H W 3"], int]]:
@@ -175,13 +198,7 @@ def stream_film(path: Path, shape: VideoShape, *, start: int = 0) -> Iterator[tu
     if _holds_image(path):
         yield read_image(_open(path), height=shape.height, width=shape.width, field=path.name)[0, 0], shape.num_frames
         return
-    arguments = {
-        "num_frames": shape.num_frames,
-        "height": shape.height,
-        "width": shape.width,
-        "period": str(1 / exact_rate(shape.frame_rate)),
-    }
-    with reading(path, "read_film", start=start, **arguments) as (task, answers):
+    with reading(path, "read_film", **_film_arguments(shape, start)) as (task, answers):
         yield from receive_frames(task, answers, num_frames=shape.num_frames, height=shape.height, width=shape.width)
 
 

@@ -22,7 +22,7 @@ from aiprod.training.objectives.backbones import GRID
 from aiprod.training.pretrain.audio import AudioStore
 from aiprod.training.pretrain.encoded import HALF_VIEW, frames_for_view
 from aiprod.training.pretrain.footage import Footage, Span
-from aiprod.training.pretrain.pixels import FrameReader
+from aiprod.training.pretrain.pixels import FrameReader, Frames
 from aiprod.training.pretrain.recipe import ModelRecipe
 from aiprod.training.pretrain.sizes import SPECIFIED
 from aiprod_components.files.written_values import Strict
@@ -69,7 +69,7 @@ def host_costs(recipe: ModelRecipe, footage: Footage | None) -> HostCosts:
     file = default_inspection_cache() / f"costs-{digest}.json"
     with suppress(OSError, ValueError):
         return HostCosts.model_validate_json(file.read_bytes())
-    costs = _measure(recipe, clips)
+    costs = _measure(recipe, clips, FrameReader([_at_size(span, recipe) for span in footage.trained]))
     with suppress(OSError):
         file.write_text(costs.model_dump_json())
     return costs
@@ -84,26 +84,30 @@ def _choose_timed_clips(recipe: ModelRecipe, footage: Footage) -> list[list[Span
     for span in (span for span in footage.trained if span.video.num_frames > 1):
         if len(clips) == TIMED_CLIPS and span.digest not in clips:
             break
-        clips[span.digest].append(replace(span, video=replace(span.video, width=recipe.size.width, height=recipe.size.height)))
+        clips[span.digest].append(_at_size(span, recipe))
     return list(clips.values())
 
 
-def _measure(recipe: ModelRecipe, clips: Sequence[Sequence[Span]]) -> HostCosts:
+def _at_size(span: Span, recipe: ModelRecipe) -> Span:
+    return replace(span, video=replace(span.video, width=recipe.size.width, height=recipe.size.height))
+
+
+def _measure(recipe: ModelRecipe, clips: Sequence[Sequence[Span]], reader: FrameReader) -> HostCosts:
     meter = _Meter()
     all_spans = [span for spans in clips for span in spans]
     files = [spans[0].file for spans in clips]
     with _one_thread(), TemporaryDirectory() as scratch:
         with meter.timing("checking", all_spans):
             inspect_files([], files, buckets=[recipe.video], inspection_cache=None, watch=lambda fraction: None)
-        for spans in clips:
-            _time_clip(recipe, spans, meter, scratch=Path(scratch))
+        with meter.timing("decoding", list({each for spans in clips for each in reader.decoded_with(spans[0])})):
+            first_frames = [reader.frames(spans[0]) for spans in clips]
+        for spans, frames in zip(clips, first_frames, strict=True):
+            _time_clip(recipe, spans, frames, meter, scratch=Path(scratch))
     return HostCosts(**meter.per_frame(), clip_bytes=sum(file.stat().st_size for file in files) / _count_frames(all_spans))
 
 
-def _time_clip(recipe: ModelRecipe, spans: Sequence[Span], meter: "_Meter", *, scratch: Path) -> None:
+def _time_clip(recipe: ModelRecipe, spans: Sequence[Span], frames: Frames, meter: "_Meter", *, scratch: Path) -> None:
     first = spans[0]
-    with meter.timing("decoding", spans):
-        frames = FrameReader(spans).frames(first)
     for name, view in (("halving", HALF_VIEW), ("edges", "canny")):
         with meter.timing(name, [first]):
             frames_for_view(view, frames)

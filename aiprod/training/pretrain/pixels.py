@@ -10,6 +10,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import cached_property
+from math import inf
 from threading import Condition
 
 import numpy as np
@@ -23,8 +24,9 @@ from aiprod.training.objectives.sources import Pixels
 from aiprod.training.pretrain.footage import Span, names_of, pick_varied_spans
 from aiprod.training.pretrain.sizes import Crop
 from aiprod_components.byte_cache import ByteCache
-from aiprod_components.media.films import read_film
+from aiprod_components.media.films import read_film, read_films
 from aiprod_components.media.frames import resized
+from aiprod_components.values import VideoShape
 
 FRAME_CACHE_BYTES = 4 * 2**30  # size of the cache of decoded frames
 # How many crops (also called windows) are cut from a cached span, on average, before another span replaces it.
@@ -35,11 +37,16 @@ CROPS_PER_SPAN = 128
 FITTED_CROPS_PER_SPAN = 16
 HELD_OUT_SPANS = 16  # max number of spans that validation uses
 MAX_SPANS_PER_DECODE = 16  # max neighbouring spans of a clip that are decoded together
+# Limits of a bundle of files. Decoding so many bytes takes about as long as starting the process that decodes them.
+MAX_BUNDLE_BYTES = 2**20
+MAX_BUNDLE_FILES = 32
 # Crops are usually at least this many pixels smaller than the frame, so that their position varies.
 # At half resolution the margin is 16 pixels, the width of one latent.
 CROP_MARGIN = 32
 
 Frames = UInt8[Tensor, "T H W 3"]
+type Group = Sequence[Span]  # neighbouring spans of one clip, in their order
+type Bundle = Sequence[Group]
 
 
 def max_cached_spans(pixels: int) -> int:
@@ -53,16 +60,19 @@ def max_cached_spans(pixels: int) -> int:
 class FrameReader:
     """Decodes spans in up to `threads` background threads, and keeps the frames in an LRU cache. It is thread-safe.
 
-    Neighbouring spans of a clip are decoded together, as a group.
+    Neighbouring spans of a clip are decoded together, as a group. If all spans fit into the cache, the groups of
+    small files also share one decoding process, as a bundle.
     """
 
     def __init__(self, spans: Sequence[Span], *, threads: int = 1) -> None:
         self._cache = ByteCache[str, Frames](FRAME_CACHE_BYTES)
-        self._groups = _group_spans(spans)  # each span's group, by the span's name
+        groups = _group_spans(spans)
+        all_fit = sum(3 * span.video.pixels for span in spans) <= FRAME_CACHE_BYTES
+        self._bundles = _by_span_name(_bundle_small_files(groups) if all_fit else ([group] for group in groups))
         max_span_pixels = max(span.video.pixels for span in spans)
         self.threads = min(threads, max_cached_spans(max_span_pixels))
         self._decoders = ThreadPoolExecutor(self.threads, thread_name_prefix="decoder")
-        # The running decodes, by the name of the group's first span.
+        # The running decodes, by the name of the bundle's first span.
         # A failed decode stays here, so that it is not retried for each batch.
         self._decoding: dict[str, Future[dict[str, Frames]]] = {}
         self._needed = set[str]()  # names of the spans that must not be evicted
@@ -71,7 +81,14 @@ class FrameReader:
 
     def frames(self, span: Span) -> Frames:
         found = self._find(span)
-        return found.result()[span.name] if isinstance(found, Future) else found
+        if not isinstance(found, Future):
+            return found
+        decoded = found.result()
+        return decoded[span.name] if span.name in decoded else self.frames(span)  # it has left its bundle
+
+    def decoded_with(self, span: Span) -> list[Span]:
+        """Return the spans that are decoded whenever this one is, including itself."""
+        return [each for group in self._bundles[span.name] for each in group]
 
     def decode_ahead(self, spans: Iterable[Span]) -> None:
         for span in spans:
@@ -88,21 +105,23 @@ class FrameReader:
         with self._lock:
             if (known := self._cache.get(span.name)) is not None:
                 return known
-            first = self._groups[span.name][0].name
+            bundle = self._bundles[span.name]
+            first = bundle[0][0].name
             if first not in self._decoding:
-                self._decoding[first] = self._decoders.submit(self._decode, span)
+                self._decoding[first] = self._decoders.submit(self._decode, bundle)
             return self._decoding[first]
 
-    def _decode(self, span: Span) -> dict[str, Frames]:
-        group = self._groups[span.name]
-        start = group[0].start
-        video = replace(span.video, num_frames=group[-1].start - start + span.video.num_frames)
-        with self._reserve_memory(3 * video.pixels), drop_inspection_on_failure(span.digest, default_inspection_cache()):
-            decoded = _cut_spans(read_film(span.file, video, start=start), group)
+    def _decode(self, bundle: Bundle) -> dict[str, Frames]:
+        decoded = dict[str, Frames]()
+        with self._reserve_memory(sum(3 * _shape_of(group).pixels for group in bundle)):
+            for group, whole in zip(bundle, _read(bundle), strict=True):
+                if whole is not None:
+                    decoded |= _cut_spans(whole, group)
             for name, frames in decoded.items():
                 self._cache.put(name, frames, nbytes=frames.nbytes, needed=self._needed)
         with self._lock:
-            del self._decoding[group[0].name]
+            self._bundles |= _by_span_name([group] for group in bundle)  # a group that has failed is read alone, which says why
+            del self._decoding[bundle[0][0].name]
         return decoded
 
     @contextmanager
@@ -119,14 +138,49 @@ class FrameReader:
                 self._lock.notify_all()
 
 
-def _group_spans(spans: Sequence[Span]) -> dict[str, Sequence[Span]]:
-    """Return, by the name of each span, those that are decoded with it, in their order."""
+def _group_spans(spans: Sequence[Span]) -> list[Group]:
     clips = defaultdict[str, dict[int, Span]](dict)
     for span in sorted(spans, key=lambda span: span.start):
         clips[span.digest][span.start] = span
     ordered = (list(clip.values()) for clip in clips.values())
-    groups = (own[first : first + MAX_SPANS_PER_DECODE] for own in ordered for first in range(0, len(own), MAX_SPANS_PER_DECODE))
-    return {span.name: group for group in groups for span in group}
+    return [own[first : first + MAX_SPANS_PER_DECODE] for own in ordered for first in range(0, len(own), MAX_SPANS_PER_DECODE)]
+
+
+def _bundle_small_files(groups: Sequence[Group]) -> list[Bundle]:
+    bundles = list[list[Group]]()
+    free_bytes = 0.0
+    for group in groups:
+        if (nbytes := _film_bytes(group[0])) > free_bytes or len(bundles[-1]) == MAX_BUNDLE_FILES:
+            bundles.append([])
+            free_bytes = MAX_BUNDLE_BYTES
+        bundles[-1].append(group)
+        free_bytes -= nbytes
+    return list(bundles)
+
+
+def _film_bytes(span: Span) -> float:
+    """Return the size of a span's file. An image and a lost file count as endless, so that they are read alone."""
+    try:
+        return max(span.file.stat().st_size, 1) if span.video.num_frames > 1 else inf
+    except OSError:
+        return inf
+
+
+def _by_span_name(bundles: Iterable[Bundle]) -> dict[str, Bundle]:
+    return {span.name: bundle for bundle in bundles for group in bundle for span in group}
+
+
+def _shape_of(group: Group) -> VideoShape:
+    return replace(group[0].video, num_frames=group[-1].start - group[0].start + group[0].video.num_frames)
+
+
+def _read(bundle: Bundle) -> Sequence[UInt8[np.ndarray, "T H W 3"] | None]:
+    """Return each group's frames. A group that cannot be read is None, and raises InvalidMediaError if it is alone."""
+    if len(bundle) > 1:
+        return read_films([(group[0].file, _shape_of(group), group[0].start) for group in bundle])
+    (group,) = bundle
+    with drop_inspection_on_failure(group[0].digest, default_inspection_cache()):
+        return [read_film(group[0].file, _shape_of(group), start=group[0].start)]
 
 
 def _cut_spans(whole: UInt8[np.ndarray, "T H W 3"], spans: Sequence[Span]) -> dict[str, Frames]:

@@ -5,6 +5,7 @@ import shutil
 from collections import Counter
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
@@ -23,6 +24,7 @@ from aiprod.training.pretrain.recipe import apply_user_settings, default_fields
 from aiprod.training.pretrain.sizes import Crop
 from aiprod.training.pretrain.sources import SpanPool
 from aiprod_components.errors import InvalidMediaError, InvalidRequestError
+from aiprod_components.media import films
 from aiprod_components.media.films import read_film
 from aiprod_components.media.frames import to_unit
 from aiprod_components.values import VideoShape
@@ -57,6 +59,22 @@ def test_spans_cover_a_clip_from_its_first_frame_to_its_last(tmp_path):
     assert [span.start for span in spans] == [0, 14, 28]
     last = FrameReader(spans).frames(spans[-1])[-1]
     assert (last.float() - torch.from_numpy(moving(45)[-1])).abs().mean() < 3  # as far as H.264 keeps it
+
+
+def test_small_clips_share_a_process_and_a_damaged_one_harms_no_other(tmp_path, monkeypatch):
+    files = [tmp_path / f"{number}.mp4" for number in range(5)]
+    for number, file in enumerate(files):
+        write(file, moving(17, colour=50 * number), heard=False)
+    spans = [Span(file, f"{number}" * 64, (), 0, VideoShape(17, 64, 64, 16.0), False) for number, file in enumerate(files)]
+    expected = [torch.from_numpy(read_film(span.file, span.video)) for span in spans]
+    files[2].write_bytes(b"no video")
+    starts = Mock(wraps=films.read_in_sandbox)
+    monkeypatch.setattr(films, "read_in_sandbox", starts)
+    reader = FrameReader(spans)
+    assert all(torch.equal(reader.frames(spans[number]), expected[number]) for number in (4, 0, 1, 3))
+    assert starts.call_count == 1
+    with pytest.raises(InvalidMediaError, match=r"2\.mp4"):
+        reader.frames(spans[2])
 
 
 def test_all_spans_of_a_long_clip_are_trained_unless_a_run_was_begun_with_sixteen(tmp_path):
