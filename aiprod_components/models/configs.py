@@ -80,6 +80,8 @@ class VideoVAEConfig:
     residual_blocks: tuple[int, ...] = (1, 1, 1, 1)  # at each level; coarse levels are cheap and see the largest area
     linear_code: bool = False  # whether the networks add to a `LinearCode`
     pixel_filter: bool = False  # whether a `PixelFilter` follows that code
+    restorer_width: int = 0  # of the `Restorer` that follows that code; 0 for none
+    networks: bool = True  # whether there are an encoder and a decoder beside that code
 
 
 @dataclass(frozen=True)
@@ -94,6 +96,7 @@ class UpsamplerConfig:
     denominator: int = 1
     temporal: bool = False  # T latent frames become 2T - 1, since the first one stands for a single frame
     linear_map: bool = False  # whether the network adds to a fitted linear map, instead of to repeated latents
+    vae: VideoVAEConfig | None = None  # if set, the network adds to latents that this VAE has decoded, enlarged and encoded again
 
     def size_of(self, frames: int, height: int, width: int) -> tuple[int, int, int]:
         """Return latent frames, height and width of the result. Raises InvalidRequestError when a side would not be whole."""

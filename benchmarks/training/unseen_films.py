@@ -1,8 +1,9 @@
-"""Train a tiny model on crops of six films by the public command. Measure its VAE and stage 2 on two other films, and its camera LoRAs.
+"""Train a tiny model on crops of six films by the public command. Measure its VAE and stage 2 on two other films, or its camera LoRAs.
 
-python -m benchmarks.training.unseen_films --films FILMS --folder FOLDER [--settings "refiner.steps=2000"]
+python -m benchmarks.training.unseen_films --films FILMS --folder FOLDER [--measured cameras --settings "refiner.steps=2000"]
 
-`real_film.py` says where the films are. Repeating it resumes. Writes results/unseen_films.json and docs/unseen_films.png.
+`real_film.py` says where the films are. Repeating it resumes. Writes results/unseen_films.json, or with `--measured cameras`
+results/cameras.json and docs/unseen_films.png.
 """
 
 import json
@@ -21,6 +22,7 @@ from einops import rearrange
 from PIL import Image
 
 from aiprod import VideoGenerator, VideoSettings
+from aiprod.training.objectives.backbones import GRID
 from aiprod.training.pretrain.camera_moves import MAX_STILL_MOTION, CameraMotion, camera_motion
 from aiprod.training.pretrain.encoded import FLOW_STRIDE
 from aiprod.training.pretrain.pixels import Frames, half_resolution
@@ -69,19 +71,21 @@ SEEDS = 2  # of each caption and move
 
 
 def main() -> None:
-    options = read_options(__doc__, films="", folder="build/unseen_films", settings="")
+    options = read_options(__doc__, films="", folder="build/unseen_films", measured="films", settings="")
     films, folder = Path(options.films), Path(options.folder)
     write_crops(films, folder / "clips")
-    own = ["--part=cameras", "text_encoder=google/flan-t5-small", f"size.num_frames={NUM_FRAMES}"]
-    model = train_tiny(folder, [*own, *shlex.split(options.settings)])
-    figures = {
-        "films": {name: measure_film(model, read_spans(films / name)) for name in HELD_OUT},
-        "cameras": measure_cameras(model, draft=False),
-        "cameras in stage 1": measure_cameras(model, draft=True),
-    }
+    settings = ["text_encoder=google/flan-t5-small", f"size.num_frames={NUM_FRAMES}", *shlex.split(options.settings)]
+    if options.measured == "cameras":
+        model = train_tiny(folder, ["--part=cameras", *settings])
+        result = "cameras"
+        figures = {"cameras": measure_cameras(model, draft=False), "cameras in stage 1": measure_cameras(model, draft=True)}
+        draw_strip(model).save(ROOT / "docs/unseen_films.png")
+    else:
+        model = train_tiny(folder, settings)
+        result = "unseen_films"
+        figures = {"films": {name: measure_film(model, read_spans(films / name)) for name in HELD_OUT}}
     sys.stdout.write(json.dumps(figures, indent=2) + "\n")
-    save("unseen_films", {"settings": options.settings, **figures}, packages=("torch",))
-    draw_strip(model).save(ROOT / "docs/unseen_films.png")
+    save(result, {"settings": options.settings, **figures}, packages=("torch",))
 
 
 def draw_strip(model: Path) -> Image.Image:
@@ -123,6 +127,7 @@ def measure_film(model: Path, spans: Sequence[Frames]) -> dict[str, dict[str, fl
     assert code is not None
     stages = zip(*(examiner.enlarge(span, "", frame_rate=FRAME_RATE) for span in spans), strict=True)
     made: Mapping[str, Sequence[Frames]] = {
+        "true": spans,
         "linear code": [to_bytes((code.decode(code.encode(2 * to_unit(span[None]) - 1)) / 2 + 0.5).clamp(0, 1))[0] for span in spans],
         "VAE": [examiner.reconstruct(span, frame_rate=FRAME_RATE) for span in spans],
         **dict(zip(("enlarged", "upsampled", "refined"), stages, strict=True)),
@@ -136,6 +141,7 @@ def measure_film(model: Path, spans: Sequence[Frames]) -> dict[str, dict[str, fl
             **measure_similarity(torch.cat(list(clips)), torch.cat(list(spans)))._asdict(),
             "texture": texture_energy(clips, code) / texture_energy(made["VAE"], code),
             "finest detail": finest_energy(clips) / finest_energy(made["VAE"]),
+            "grid": grid_strength(clips),
             "DINOv2 distance": 1 - F.cosine_similarity(features(clips), true_features).mean().item(),
         }
 
@@ -147,6 +153,13 @@ def texture_energy(clips: Sequence[Frames], code: LinearCode) -> float:
     """Return the energy in the principal components of blocks, without their first eighth."""
     directions = F.normalize(code.basis[:, code.basis.shape[1] // 8 :], dim=0)
     return fmean(((code.blocks_of(2 * to_unit(clip[None]) - 1) - code.centre) @ directions).square().mean().item() for clip in clips)
+
+
+def grid_strength(clips: Sequence[Frames]) -> float:
+    """Return the squared steps between neighbouring columns of two blocks, relative to the steps beside them."""
+    around_borders = torch.cat(list(clips)).float()[:, :, GRID.space - 2 :].unfold(2, 4, GRID.space)
+    before, across, after = around_borders.diff().square().flatten(end_dim=-2).mean(dim=0).tolist()
+    return 2 * across / (before + after)
 
 
 def finest_energy(clips: Sequence[Frames]) -> float:

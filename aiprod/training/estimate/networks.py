@@ -18,6 +18,7 @@ from aiprod_components.models.aiprod_v2.image_layers import (
     MODULATED_WIDTHS,
 )
 from aiprod_components.models.aiprod_v2.linear_code import NEIGHBOURHOOD_SIZE
+from aiprod_components.models.aiprod_v2.restorer import CELL_SIDE, NUM_BLOCKS
 from aiprod_components.models.aiprod_v2.video_vae import PixelFilter
 from aiprod_components.models.configs import (
     AudioStreamConfig,
@@ -94,8 +95,24 @@ def _residual_block_cost(
 def vae_layers(config: VideoVAEConfig, clip: Grid, *, number: int) -> tuple[LayerCost, LayerCost]:
     """Return the costs of the video VAE's encoder and decoder, for a clip of this size. `number` is the bytes per value."""
     pixels = 3 * prod(clip)
-    encoder = LayerCost(activations=FLOAT32_BYTES * pixels)
-    decoder = LayerCost(activations=4 * FLOAT32_BYTES * pixels)
+    encoder, decoder = _vae_networks(config, clip, number=number) if config.networks else (LayerCost(), LayerCost())
+    encoder += LayerCost(activations=FLOAT32_BYTES * pixels)
+    decoder += LayerCost(activations=4 * FLOAT32_BYTES * pixels)
+    time, space, _ = (prod(strides) for strides in zip(*config.strides, strict=True))
+    area = ceil(clip[0] / time) * clip[1] * clip[2]  # the pixels of one frame for each latent frame
+    positions = area // space**2
+    code = 3 * time * space**2 * config.latent_channels if config.linear_code else 0
+    if config.pixel_filter:
+        decoder += _pixel_filter(config, cells=area // PixelFilter.SIDE**2, number=number)
+    if config.restorer_width:
+        decoder += _restorer(config.restorer_width, time=time, cells=area // CELL_SIDE**2, number=number)
+        decoder += LayerCost(flops=4 * code * positions)  # `LinearCode.residual`
+    encoder += LayerCost(buffers=code, flops=2 * code * positions)
+    return encoder, decoder + LayerCost(buffers=NEIGHBOURHOOD_SIZE * code, flops=2 * NEIGHBOURHOOD_SIZE * code * positions)
+
+
+def _vae_networks(config: VideoVAEConfig, clip: Grid, *, number: int) -> tuple[LayerCost, LayerCost]:
+    encoder, decoder = LayerCost(), LayerCost()
     frames, height, width = clip
     channels = 3
     for level, (wide, stride, blocks) in enumerate(zip(config.widths, config.strides, config.residual_blocks, strict=True)):
@@ -127,11 +144,18 @@ def vae_layers(config: VideoVAEConfig, clip: Grid, *, number: int) -> tuple[Laye
     decoder += _matmul_cost(
         27 * latents * channels + 4 * latents**2, positions=positions, activations=8 * FLOAT32_BYTES * latents * positions
     )
-    if config.pixel_filter:
-        decoder += _pixel_filter(config, cells=frames * clip[1] * clip[2] // PixelFilter.SIDE**2, number=number)
-    code = 3 * prod(map(prod, config.strides)) * latents if config.linear_code else 0
-    encoder += LayerCost(buffers=code, flops=2 * code * positions)
-    return encoder, decoder + LayerCost(buffers=NEIGHBOURHOOD_SIZE * code, flops=2 * NEIGHBOURHOOD_SIZE * code * positions)
+    return encoder, decoder
+
+
+def _restorer(width: int, *, time: int, cells: int, number: int) -> LayerCost:
+    values_per_cell = 3 * time * CELL_SIDE**2
+    size = width * cells
+    block = _matmul_cost(19 * width**2, positions=cells, activations=(4 * number + 2 * FLOAT32_BYTES) * size)
+    block += LayerCost(num_layers=3, largest_activation=2 * FLOAT32_BYTES * size)
+    ends = _matmul_cost(
+        (2 * values_per_cell + 9 * width) * width, positions=cells, activations=number * (values_per_cell * cells + 2 * size)
+    )
+    return block * NUM_BLOCKS + ends
 
 
 def _pixel_filter(config: VideoVAEConfig, *, cells: int, number: int) -> LayerCost:
@@ -173,7 +197,21 @@ def upsampler_layers(config: UpsamplerConfig, low: Grid, *, number: int) -> Laye
     layers += _matmul_cost(27 * wide * latents, positions=many, activations=many * (2 * number * wide + 4 * FLOAT32_BYTES * latents))
     for positions in (few, many):
         layers += _residual_block_cost(wide, kernel=27, positions=positions, value_bytes=number) * config.blocks
+    if config.vae is not None:
+        layers += _frozen_enlargement(config.vae, low, number=number)
     return layers + LayerCost(buffers=mapped, flops=2 * mapped * few)
+
+
+def _frozen_enlargement(config: VideoVAEConfig, low: Grid, *, number: int) -> LayerCost:
+    """Count decoding latents and encoding them at twice the sides, one latent frame at a time and without gradients."""
+    time, space, _ = (prod(strides) for strides in zip(*config.strides, strict=True))
+    encoder, decoder = vae_layers(config, (time, space * low[1], space * low[2]), number=number)
+    return LayerCost(
+        flops=low[0] * (decoder.flops + 4 * encoder.flops),
+        num_layers=low[0] * decoder.num_layers,
+        buffers=encoder.buffers + decoder.buffers + decoder.weights,
+        largest_activation=decoder.largest_activation,
+    )
 
 
 def audio_vae_layers(config: AudioVAEConfig, *, latents: int, number: int) -> LayerCost:

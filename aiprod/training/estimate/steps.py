@@ -151,7 +151,7 @@ def _plain(recipe: ModelRecipe, part: str, layers: LayerCost) -> PartCost:
 
 
 def _vae(recipe: ModelRecipe, part: str) -> PartCost:
-    encoder, decoder = vae_layers(recipe.preset.vae, _window(recipe, recipe.preset.vae_crop), number=_number(recipe))
+    encoder, decoder = vae_layers(recipe.preset.vae, _window(recipe, recipe.vae_crop), number=_number(recipe))
     return _plain(recipe, part, encoder + decoder)
 
 

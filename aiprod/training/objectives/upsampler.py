@@ -2,6 +2,7 @@
 
 The upsampler's layers add a correction to a simple enlargement of the input. With `model.linear_map`, that enlargement is
 a linear map. Before training, the map is fitted by least squares to imitate bicubic upscaling of the frames.
+With `model.vae`, the upsampler gets a copy of the trained VAE's linear code and restorer instead.
 """
 
 from collections.abc import Sequence
@@ -47,7 +48,10 @@ class UpsamplerObjective(Objective[UpsamplerRecipe, LatentUpsampler]):
         self.set_model(LatentUpsampler(recipe.model), recipe.start_from)
 
     def prepare(self) -> None:
-        """Fit the linear map, if the upsampler has one and is trained from scratch."""
+        """Copy the VAE or fit the linear map, if the upsampler has either and is trained from scratch."""
+        if self.model.vae is not None and self.recipe.start_from is None:
+            trained = load_model(VideoVAE, VideoVAEConfig, self.workspace.weights / "vae").state_dict()
+            self.model.vae.load_state_dict({name: trained[name] for name in self.model.vae.state_dict()})
         if self.recipe.model.linear_map and self.recipe.start_from is None:
             # The "linear code" is a part of the VAE that encodes blocks of pixels by PCA (`linear_code.py`).
             # The fit uses it to convert between latents and frames.

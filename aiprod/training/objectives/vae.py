@@ -4,15 +4,18 @@ A VAE may have a "linear code": a linear encoder and decoder for blocks of pixel
 The linear code is fitted before training starts, in closed form: the encoder by PCA, and the decoder by ridge regression.
 """
 
+import random
 from collections.abc import Iterator
 from typing import Literal
 
 import torch
 import torch.nn.functional as F
 from einops import rearrange
+from jaxtyping import Float
 from pydantic import PositiveInt
 from torch import Tensor
 
+from aiprod.training.objectives.backbones import GRID
 from aiprod.training.objectives.base import BaseRecipe, Objective, Workspace, mean_metrics
 from aiprod.training.objectives.least_squares import fit_linear_map, principal_components
 from aiprod.training.objectives.sources import Pixels, Source
@@ -42,6 +45,8 @@ class VAERecipe(BaseRecipe):
     mse_weight: float = 1.0
     l1_weight: float = 0.0
     kl_weight: float = 0.1
+    seam_weight: float = 0.0  # of `seam_error`
+    augmented: bool = False  # also train on clips upside down, backwards and as negatives
     statistics_clips: PositiveInt = 256  # clips on which the latents' mean and deviation are measured after training
     fitted_batches: PositiveInt = 256  # batches on which the linear code is fitted
 
@@ -59,14 +64,17 @@ class VAEObjective(Objective[VAERecipe, VideoVAE]):
         self.varied = varied
         self.set_model(VideoVAE(recipe.model), recipe.start_from)
         self.model.to(memory_format=torch.channels_last_3d)  # pyright: ignore[reportCallIssue]  # missing in torch's stubs
-        self.model.encoder.requires_grad_(not recipe.frozen_encoder)
+        if self.model.encoder is not None:
+            self.model.encoder.requires_grad_(not recipe.frozen_encoder)
 
     def prepare(self) -> None:
         if self.model.linear is not None and self.recipe.start_from is None:
             self._fit(self.model.linear)
 
     def loss(self, step: int) -> dict[str, Tensor]:
-        return self._errors(self._batch(self.source, step), seed=step)
+        rng = self.rng(step)
+        frames = to_unit(self.source.draw(step, rng).to(self.device))
+        return self._errors(augment(frames, rng) if self.recipe.augmented else frames, seed=step)
 
     def held_out(self) -> dict[str, Tensor]:
         errors = mean_metrics(self._errors(to_unit(pixels).to(self.device), seed=0) for pixels in self.source.held_out())
@@ -92,7 +100,10 @@ class VAEObjective(Objective[VAERecipe, VideoVAE]):
         mse = F.mse_loss(reconstruction, frames)
         l1 = F.l1_loss(reconstruction, frames)
         kl = posterior.kl()
-        return {"loss": recipe.mse_weight * mse + recipe.l1_weight * l1 + recipe.kl_weight * kl, "mse": mse, "l1": l1, "kl": kl}
+        loss = recipe.mse_weight * mse + recipe.l1_weight * l1 + recipe.kl_weight * kl
+        if recipe.seam_weight:
+            loss = loss + recipe.seam_weight * seam_error(reconstruction)
+        return {"loss": loss, "mse": mse, "l1": l1, "kl": kl}
 
     def _batch(self, source: Source[Pixels], number: int) -> Tensor:
         return to_unit(source.draw(number, self.rng(number)).to(self.device))
@@ -128,3 +139,23 @@ class VAEObjective(Objective[VAERecipe, VideoVAE]):
         code.basis.copy_(directions / (deviations * deviations.mean()).sqrt().clamp(min=MIN_COMPONENT_SCALE))
         pairs = ((with_neighbours(code.encode(frames)), code.blocks_of(frames) - code.centre) for frames in batches())
         code.synthesis.copy_(fit_linear_map(((moving(codes), moving(wanted)) for codes, wanted in pairs), ridge=RIDGE))
+
+
+def augment(frames: Float[Tensor, "B 3 T H W"], rng: random.Random) -> Float[Tensor, "B 3 T H W"]:
+    """Turn each clip upside down, reverse it and invert its colours, each with a probability of one half."""
+    flipped = (clip.flip([axis for axis in (1, 2) if rng.random() < 0.5]) for clip in frames)
+    return torch.stack([1 - clip if rng.random() < 0.5 else clip for clip in flipped])
+
+
+def seam_error(frames: Float[Tensor, "B 3 T H W"]) -> Float[Tensor, ""]:
+    """Return how much the steps between blocks differ from the steps beside them: the mean square in rows plus that in columns.
+
+    The frames with the least error have such seams, since the code knows nothing of the pixels across a block's border.
+    """
+    error = frames.new_zeros(())
+    for lines in (frames, frames.transpose(3, 4)):
+        if lines.shape[4] > GRID.space:
+            around_borders = lines[..., GRID.space - 2 :].unfold(4, 4, GRID.space)  # two pixels on each side
+            before, across, after = around_borders.diff().unbind(-1)
+            error = error + (across - (before + after) / 2).square().mean()
+    return error

@@ -10,7 +10,7 @@ from typing import Self
 from pydantic import Field, NonNegativeInt, PositiveInt, model_validator
 
 from aiprod_components.files.written_values import Strict
-from aiprod_components.models.configs import BackboneConfig, VideoVAEConfig
+from aiprod_components.models.configs import BackboneConfig, UpsamplerConfig, VideoVAEConfig
 
 HEAD_WIDTH_MULTIPLE = 8  # which attention kernels need
 OPEN_GATE = 0.3
@@ -29,11 +29,21 @@ class Design(Strict):
     cross_gate: bool = False  # give cross-attention a learnt gate that starts at zero
     scaled_input: bool = False  # multiply the backbone's input by its number of blocks
     pixel_filter: bool = False  # sharpen the frames that the VAE's linear (PCA) path decodes; see `PixelFilter`
+    restorer: bool = False  # restore the detail of those frames, also in the upsampler; see `Restorer`
+    vae_networks: bool = True  # give the VAE the specification's encoder and decoder, beside its linear path
     open_gates: bool = False  # let the blocks of the denoiser count from the first step, and scale its input by a quarter as much
     # These three are for the denoiser and the refiner, and `BackboneConfig` explains them.
     pooled_text: bool = False
     absolute_positions: bool = False
     image_layers: bool = False
+
+    @model_validator(mode="after")
+    def _has_a_vae_that_learns(self) -> Self:
+        if not self.restorer and not self.vae_networks:
+            raise ValueError(
+                "design.restorer and design.vae_networks are both false, so the VAE has no layers to train; set either to true"
+            )
+        return self
 
     @staticmethod
     def of(backbone: BackboneConfig, vae: VideoVAEConfig) -> "Design":
@@ -46,6 +56,8 @@ class Design(Strict):
             scaled_input=backbone.input_scale != 1 or (is_open and blocks <= BLOCKS_PER_SCALE),
             open_gates=is_open,
             pixel_filter=vae.pixel_filter,
+            restorer=vae.restorer_width > 0,
+            vae_networks=vae.networks,
             **{name: getattr(backbone, name) for name in VIDEO_FIELDS},
         )
 
@@ -63,7 +75,14 @@ class Design(Strict):
 
     def vae(self, config: VideoVAEConfig) -> VideoVAEConfig:
         """Return a VAE's config with this design applied."""
-        return replace(config, pixel_filter=self.pixel_filter)
+        restorer_width = config.latent_channels // 2 if self.restorer else 0
+        return replace(config, pixel_filter=self.pixel_filter, restorer_width=restorer_width, networks=self.vae_networks)
+
+    def upsampler(self, config: UpsamplerConfig, vae: VideoVAEConfig) -> UpsamplerConfig:
+        """Return an upsampler's config with this design applied. A linear map would lose what the restorer gains."""
+        if not self.restorer:
+            return config
+        return replace(config, linear_map=False, vae=replace(self.vae(vae), pixel_filter=False, networks=False))
 
 
 class Dimensions(Strict):
@@ -90,7 +109,7 @@ RECOMMENDED = Design(
     skip=1.0,
     cross_gate=True,
     scaled_input=True,
-    pixel_filter=True,
+    restorer=True,
     open_gates=True,
     pooled_text=True,
     absolute_positions=True,

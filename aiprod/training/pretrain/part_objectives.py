@@ -121,8 +121,8 @@ class PartObjectives:
         return objective
 
     def _vae(self, part: str, made: Any, workspace: Workspace) -> Trainable:
-        crops = self._crops(part, self._size.vae_crop, seed=made.seed, half_fraction=0.3)
-        return VAEObjective(made, workspace, crops, varied=replace(crops, windows_a_span=FITTED_CROPS_PER_SPAN))
+        crops = self._crops(part, self.recipe.vae_crop, seed=made.seed, half_fraction=0.3)
+        return VAEObjective(made, workspace, crops, varied=replace(crops, crop=self._size.vae_crop, windows_a_span=FITTED_CROPS_PER_SPAN))
 
     def _phase(self, part: str, made: Any, workspace: Workspace) -> Trainable:
         trained = self._phase_spans

@@ -42,6 +42,7 @@ ROUND_SEED_OFFSET = 1_000_000
 # The VAE's KL weight. AIPROD v2's specification says 0.1, but that would pull the latents towards zero, and the
 # encoder's layers would learn to cancel the linear code.
 KL_WEIGHT = 1e-6
+SEAM_WEIGHT = 0.03  # hides the grid of blocks. At 0.1 it costs half a decibel
 
 
 def vae_recipe(recipe: ModelRecipe, part: str) -> VAERecipe:
@@ -52,6 +53,8 @@ def vae_recipe(recipe: ModelRecipe, part: str) -> VAERecipe:
         start_from=None,
         l1_weight=0.05,
         kl_weight=KL_WEIGHT,
+        seam_weight=SEAM_WEIGHT if recipe.design.restorer else 0.0,
+        augmented=recipe.design.restorer,
         statistics_clips=min(MAX_STATISTICS_CROPS, _clips_seen(recipe, part)),
         fitted_batches=_fitted_batches(recipe, part),
         **_common_fields(recipe, part),

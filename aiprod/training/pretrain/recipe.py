@@ -15,7 +15,7 @@ from aiprod.training.engine.trackers import TrackerName
 from aiprod.training.objectives.backbones import NoiseLevels
 from aiprod.training.pretrain.design import RECOMMENDED, Design, Dimensions
 from aiprod.training.pretrain.parts import CAMERA_PARTS, PARTS, REQUIRED
-from aiprod.training.pretrain.sizes import SIZES, Size, SizeName
+from aiprod.training.pretrain.sizes import SIZES, Crop, Size, SizeName
 from aiprod.training.pretrain.times import parse_duration
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.model_file import Sigmas, VideoSize
@@ -30,6 +30,7 @@ MIN_SIDE = 64
 MIN_FRAMES = 17
 CAPTION_NOISE = 0.5
 RATE_HOLD = 0.6
+RESTORER_CROP = Crop(num_frames=9, side=48)  # a restorer alone sees few pixels, and learns most from many small steps
 OPTIONAL_PARTS = tuple(name for name in PARTS if name not in REQUIRED)
 # Stage 2 starts at the noise level `refinement_sigmas[0]`, a field of the recipe below. In training, the refiner starts
 # at a random level between these multiples of that level.
@@ -150,6 +151,11 @@ class ModelRecipe(Strict):
         return _adapted_preset(self)
 
     @property
+    def vae_crop(self) -> Crop:
+        """The crops of the VAE's steps."""
+        return self.preset.vae_crop if self.design.vae_networks else RESTORER_CROP
+
+    @property
     def estimators(self) -> dict[str, str]:
         """The model that makes the references of a part, for those of this run that need one."""
         return {part: or_default(getattr(self, field), part=field) for part, field in ESTIMATORS.items() if part in self.parts}
@@ -178,6 +184,7 @@ def _adapted_preset(recipe: ModelRecipe) -> Size:
         size,
         model=size.model.model_copy(update={"video": recipe.size, "refinement_sigmas": sigmas or size.model.refinement_sigmas}),
         vae=design.vae(size.vae),
+        upsampler=design.upsampler(size.upsampler, size.vae),
         backbone=design.video_backbone(replace(size.backbone, patch=recipe.patch, **recipe.dimensions.model_dump())),
         sound_stream=replace(size.sound_stream, sound=design.backbone(sound), video_width=recipe.dimensions.width),
         sigmas=recipe.noise_levels,
@@ -194,7 +201,7 @@ def default_fields(name: object, user_settings: Mapping[str, Any]) -> dict[str, 
     return {
         "size": size.model.video.model_dump(),
         "patch": size.backbone.patch,
-        "design": RECOMMENDED.model_dump(),
+        "design": RECOMMENDED.model_dump() | {"vae_networks": size.vae.networks},
         "dimensions": Dimensions.of(size.backbone).model_dump(),
         "noise_levels": size.sigmas.model_dump(),
         "full_fraction": size.full_fraction,
@@ -210,7 +217,7 @@ def default_fields(name: object, user_settings: Mapping[str, Any]) -> dict[str, 
 def _default_settings(name: str, size: Size) -> dict[str, Any]:
     part = PARTS[name]
     rate = size.rates.get(name, float(f"{part.learning_rate * size.rate_factor:.3g}"))
-    return {"steps": size.steps[name], "batch": part.batch, "learning_rate": rate}
+    return {"steps": size.steps[name], "batch": size.batches.get(name, part.batch), "learning_rate": rate}
 
 
 def apply_user_settings(fields: Mapping[str, Any], user_settings: Mapping[str, Any], *, chosen: Collection[str]) -> ModelRecipe:

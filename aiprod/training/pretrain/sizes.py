@@ -68,6 +68,7 @@ class Size:
     # The noise levels of stage 2 for a new run. They override the levels in `model` and `drafts`.
     refinement_sigmas: tuple[float, ...] = (0.4, 0.3, 0.21, 0.13, 0.06, 0.0)
     rates: Mapping[str, float] = field(default_factory=dict[str, float])  # learning rates that `rate_factor` does not decide
+    batches: Mapping[str, int] = field(default_factory=dict[str, int])  # batch sizes that differ from those in `parts.py`
 
     def spans_of(self, part: str) -> int:
         """Return the max number of spans that a control or camera LoRA is trained on."""
@@ -84,7 +85,9 @@ TINY = Size(
         refinement_sigmas=(0.1, 0.05, 0.0),
         distilled_sigmas=shifted_flow(8, shift=1.0),
     ),
-    vae=VideoVAEConfig((8, 16, 32, 64), 64, attention_heads=4, attention_window=4, residual_blocks=(0, 1, 1, 1), linear_code=True),
+    vae=VideoVAEConfig(
+        (8, 16, 32, 64), 64, attention_heads=4, attention_window=4, residual_blocks=(0, 1, 1, 1), linear_code=True, networks=False
+    ),
     backbone=replace(specified.BACKBONE, latent_channels=64, width=128, heads=2, attention_blocks=4, convolution_blocks=0, patch=1),
     upsampler=UpsamplerConfig(latent_channels=64, width=96, blocks=1, linear_map=True),
     audio_vae=AudioVAEConfig(sample_rate=16_000, window=512, hop=125, bands=64, latent_channels=32, width=128, halvings=3),
@@ -98,13 +101,13 @@ TINY = Size(
     optimizer="muon",
     rate_factor=20.0,
     steps={
-        "vae": 200,
+        "vae": 1200,
         "simple": 200,
         "compound": 200,
         "complex": 6000,
         "edge_cases": 100,
         "refinement": 50,
-        "upsampler": 600,
+        "upsampler": 200,
         "refiner": 300,
         "distilled": 400,
         "canny": 300,
@@ -129,7 +132,8 @@ TINY = Size(
     control_spans=32,
     camera_spans=1000,
     refinement_sigmas=(0.1, 0.05, 0.0),  # started at a higher level, this small refiner overlays a static texture
-    rates=dict.fromkeys(("simple", "compound", "complex"), 4e-3),
+    rates=dict.fromkeys(("vae", "simple", "compound", "complex"), 4e-3),
+    batches={"vae": 4},
 )
 
 SPECIFIED = Size(

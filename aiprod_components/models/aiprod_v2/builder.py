@@ -10,6 +10,7 @@ from aiprod_components.lora.files import weight_shapes
 from aiprod_components.models.aiprod_v2.audio_stream import SoundStream
 from aiprod_components.models.aiprod_v2.audio_vae import AudioVAE
 from aiprod_components.models.aiprod_v2.backbone import HybridBackbone
+from aiprod_components.models.aiprod_v2.linear_code import LinearCode
 from aiprod_components.models.aiprod_v2.text_encoder import TextEncoder
 from aiprod_components.models.aiprod_v2.upsampler import LatentUpsampler
 from aiprod_components.models.aiprod_v2.video_vae import VideoVAE
@@ -43,8 +44,8 @@ def random_network(config: Any) -> nn.Module:
         network = NETWORKS[config.network](config).eval().requires_grad_(False)
         # A video VAE may have a linear encoder and decoder (`LinearCode`), whose matrices are fitted to data.
         # With the matrices' initial values, every frame would be grey.
-        if isinstance(network, VideoVAE) and network.linear is not None:
-            for matrix in (network.linear.basis, network.linear.synthesis):
+        for code in (module for module in network.modules() if isinstance(module, LinearCode)):
+            for matrix in (code.basis, code.synthesis):
                 matrix.normal_(std=len(matrix) ** -0.5)
         return network
 

@@ -1,7 +1,7 @@
 """Encode and decode blocks of pixels by their principal components (PCA). This "linear code" is a part of the VAE.
 
 A convolutional VAE takes days of training to reach the quality that PCA gives at once. So the components are computed
-from the clips before training starts (`training/objectives/least_squares.py`), and stay fixed. The VAE's networks learn
+from the clips before training starts (`training/objectives/least_squares.py`), and stay fixed. The VAE's layers learn
 only a correction to the linear code.
 """
 
@@ -51,8 +51,18 @@ class LinearCode(nn.Module):
     def decode(self, codes: Float[Tensor, "B C t h w"], *, is_first: bool = True) -> Float[Tensor, "B 3 T H W"]:
         with torch.autocast(_autocast_type(codes), enabled=False):
             blocks = F.linear(with_neighbours(codes.float()), self.synthesis.T, self.centre)
-        frames = rearrange(blocks, "b t h w (i j k c) -> b c (t i) (h j) (w k)", i=self.time, j=self.space, k=self.space)
+        frames = self._frames_of(blocks)
         return frames[:, :, self.time - 1 :] if is_first else frames
+
+    def residual(self, change: Float[Tensor, "B 3 T H W"]) -> Float[Tensor, "B 3 T H W"]:
+        """Return the part of a change to frames that leaves their codes as they are. T is a multiple of `time`."""
+        with torch.autocast(_autocast_type(change), enabled=False):
+            directions = F.normalize(self.basis, dim=0)  # the basis is orthogonal
+            blocks = self.blocks_of(change, is_first=False)
+            return self._frames_of(blocks - blocks @ directions @ directions.T)
+
+    def _frames_of(self, blocks: Float[Tensor, "B t h w N"]) -> Float[Tensor, "B 3 T H W"]:
+        return rearrange(blocks, "b t h w (i j k c) -> b c (t i) (h j) (w k)", i=self.time, j=self.space, k=self.space)
 
 
 def with_neighbours(latents: Float[Tensor, "B C T H W"]) -> Float[Tensor, "B T H W N"]:

@@ -11,6 +11,7 @@ from torch import Tensor, nn
 
 from aiprod_components.kernels.convolution import Conv3d
 from aiprod_components.models.aiprod_v2.linear_code import NEIGHBOURHOOD_SIZE, with_neighbours
+from aiprod_components.models.aiprod_v2.video_vae import History, VideoVAE
 from aiprod_components.models.configs import UpsamplerConfig
 
 
@@ -33,9 +34,10 @@ class LatentUpsampler(nn.Module):
     """Enlarges latents in a simple way, and adds a correction that a network predicts.
 
     The network has residual blocks before and after a pixel shuffle. The simple enlargement repeats each latent, or
-    multiplies it and its neighbours by the matrix `linear_map`, which is fitted before the first training step.
+    multiplies it and its neighbours by the matrix `linear_map`, which is fitted before the first training step. Or it
+    decodes the latents with a frozen copy of the `vae`, enlarges the frames bicubically, and encodes them again.
 
-    The matrix is needed for a VAE that encodes patches of pixels by their principal components (`linear_code.py`). Each
+    One of these two is needed for a VAE that encodes patches of pixels by their principal components (`linear_code.py`). Each
     channel then stands for a pattern within a patch. Repeating a latent would repeat that pattern, not enlarge it.
     """
 
@@ -54,9 +56,11 @@ class LatentUpsampler(nn.Module):
         self.after = nn.Sequential(*(ResidualBlock(config.width) for _ in range(config.blocks)))
         self.leave = Conv3d(config.width, config.latent_channels, 3, padding=1)
         nn.init.zeros_(self.leave.weight)
+        self.vae = None if config.vae is None else VideoVAE(config.vae).requires_grad_(False)
         if config.linear_map:
             # Maps the channels of 3 x 3 latents (NEIGHBOURHOOD_SIZE) to those of the enlarged middle latent.
             self.register_buffer("linear_map", torch.zeros(NEIGHBOURHOOD_SIZE * config.latent_channels, copies * config.latent_channels))
+        if config.linear_map or config.vae is not None:
             nn.init.zeros_(cast(Tensor, self.leave.bias))
 
     def forward(self, latents: Float[Tensor, "B C T H W"]) -> Float[Tensor, "B C T2 H2 W2"]:
@@ -69,6 +73,8 @@ class LatentUpsampler(nn.Module):
 
     def _enlarge(self, latents: Tensor) -> Tensor:
         st, sh, sw = self.steps
+        if self.vae is not None:
+            return _enlarge_frames(self.vae, latents, factor=sh)
         if not self.config.linear_map:
             return repeat(latents, "b c t h w -> b c (t st) (h sh) (w sw)", st=st, sh=sh, sw=sw)
         mapped = with_neighbours(latents) @ self.linear_map
@@ -77,6 +83,17 @@ class LatentUpsampler(nn.Module):
     def _resize(self, x: Tensor) -> Tensor:
         """Reduce enlarged values to the requested size."""
         return blur_down(x[:, :, self.steps[0] - 1 :], denominator=self.config.denominator)
+
+
+def _enlarge_frames(vae: VideoVAE, latents: Float[Tensor, "B C T H W"], *, factor: int) -> Float[Tensor, "B C T H2 W2"]:
+    """Decode, enlarge and encode one latent frame at a time, so that memory does not grow with the video's length."""
+    decoded, encoded = History(), History()
+    enlarged = list[Tensor]()
+    for latent_frame in latents.split(1, dim=2):
+        frames = vae.decode(latent_frame, decoded)
+        larger = F.interpolate(frames.flatten(1, 2), scale_factor=factor, mode="bicubic").unflatten(1, frames.shape[1:3])
+        enlarged.append(vae.encode(larger, encoded))
+    return torch.cat(enlarged, dim=2)
 
 
 def blur_down(x: Float[Tensor, "B C T H W"], *, denominator: int) -> Float[Tensor, "B C T h w"]:

@@ -17,7 +17,10 @@ from torch import Tensor, nn
 
 from aiprod_components.kernels.convolution import Conv3d
 from aiprod_components.models.aiprod_v2.linear_code import LinearCode
+from aiprod_components.models.aiprod_v2.restorer import Restorer
 from aiprod_components.models.configs import Stride, VideoVAEConfig
+
+MIN_LOGVAR = -20
 
 
 class Posterior(NamedTuple):
@@ -189,7 +192,7 @@ class Encoder(nn.Module):
         for layer in self.levels:
             x = layer(x, history)
         x = F.silu(self.norm(x))
-        return Posterior(self.mu(x, history).float(), self.logvar(x, history).float().clamp(-20, 10))
+        return Posterior(self.mu(x, history).float(), self.logvar(x, history).float().clamp(MIN_LOGVAR, 10))
 
 
 class Decoder(nn.Module):
@@ -232,11 +235,7 @@ def _reaching(x: Tensor, layers: Sequence[nn.Module], *, last: int | None) -> Te
 
 
 class PixelFilter(nn.Module):
-    """Sharpens the frames of a linear code, and removes their ringing, in cells of a latent frame and 4x4 pixels.
-
-    The decoder cannot do that in a short run: it gets only the latents, and would have to draw those frames once more to find their edges.
-    There are no norms, since a correction must grow with the contrast.
-    """
+    """Sharpens the frames of a linear code, in cells of a latent frame and 4x4 pixels. Models of format 6 have it for a `Restorer`."""
 
     SIDE = 4
     BLOCKS = 2
@@ -271,28 +270,34 @@ class VideoVAE(nn.Module):
     def __init__(self, config: VideoVAEConfig) -> None:
         super().__init__()
         self.config = config
-        self.encoder = Encoder(config)
-        self.decoder = Decoder(config)
+        self.encoder = Encoder(config) if config.networks else None
+        self.decoder = Decoder(config) if config.networks else None
         self.register_buffer("mean", torch.zeros(config.latent_channels))
         self.register_buffer("std", torch.ones(config.latent_channels))
         self.linear = None
         self.filter = None
+        self.restorer = None
         if config.linear_code:
             time, space, _ = (math.prod(strides) for strides in zip(*config.strides, strict=True))
             self.linear = LinearCode(config.latent_channels, time=time, space=space)
             self.filter = PixelFilter(config.latent_channels // 2, time=time) if config.pixel_filter else None
-            # The networks add nothing at first.
-            nn.init.zeros_(self.encoder.mu.weight)
-            nn.init.zeros_(self.decoder.to_pixels.weight)
+            self.restorer = Restorer(config.restorer_width, time=time) if config.restorer_width else None
+            if self.encoder is not None and self.decoder is not None:  # they add nothing at first
+                nn.init.zeros_(self.encoder.mu.weight)
+                nn.init.zeros_(self.decoder.to_pixels.weight)
 
     def posterior(self, frames: Float[Tensor, "B 3 T H W"], history: History | None = None) -> Posterior:
         """Encode frames to a distribution over raw latents. T is 4k + 1 at the start of a stream, then 4k; sides are multiples of 16."""
         history = history or History()
         centred = 2 * frames - 1
-        learnt = self.encoder(centred, history)
         if self.linear is None:
-            return learnt
-        return Posterior(learnt.mu + self.linear.encode(centred, is_first=history.is_first(self.encoder, centred)), learnt.logvar)
+            assert self.encoder is not None
+            return self.encoder(centred, history)
+        codes = self.linear.encode(centred, is_first=history.is_first(self.linear, centred))
+        if self.encoder is None:
+            return Posterior(codes, torch.full_like(codes, MIN_LOGVAR))
+        learnt = self.encoder(centred, history)
+        return Posterior(learnt.mu + codes, learnt.logvar)
 
     def encode(self, frames: Float[Tensor, "B 3 T H W"], history: History | None = None) -> Float[Tensor, "B C t h w"]:
         """Encode frames in [0, 1] to normalized latents."""
@@ -312,12 +317,18 @@ class VideoVAE(nn.Module):
 
     def _frames(self, z: Tensor, history: History, *, last: int | None = None) -> Tensor:
         """Decode raw latents. With a linear code the frames can leave [0, 1]: clipping them would end their gradients."""
-        learnt = self.decoder(z, history, last=last)
         if self.linear is None:
-            return learnt
+            assert self.decoder is not None
+            return self.decoder(z, history, last=last)
         coded = self.linear.decode(z, is_first=False)  # with the copies of a first frame, which are cut off below
         if self.filter is not None:
             coded = self.filter(coded, history)
+        if self.restorer is not None:
+            coded = self.restorer(coded, self.linear)
+        if self.decoder is None:
+            coded = coded[:, :, self.linear.time - 1 :] if history.is_first(self, z) else coded
+            return (coded if last is None else coded[:, :, -last:]) / 2 + 0.5
+        learnt = self.decoder(z, history, last=last)
         return learnt.add(coded[:, :, -learnt.shape[2] :], alpha=0.5)  # the sigmoid's middle is the code's zero
 
     @staticmethod

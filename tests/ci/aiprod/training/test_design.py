@@ -131,7 +131,7 @@ def test_stage_2_keeps_the_energy_of_normal_texture(name):
 
 
 def test_the_pixel_filter_gives_the_same_frames_in_chunks():
-    vae = random_network(new_recipe("tiny").preset.vae)
+    vae = random_network(Design(pixel_filter=True).vae(SIZES["tiny"].vae))
     torch.manual_seed(0)
     latents = 0.3 * torch.randn(1, 64, 4, 2, 2)
     unfiltered = vae.decode(latents)
