@@ -33,6 +33,8 @@ STATISTICS_STRIDE = 4
 MIN_COMPONENT_SCALE = 0.1
 MIN_LATENT_DEVIATION = 0.5  # `_fit` gives the latents of varied clips a deviation of 1
 MIN_CHANNEL_DEVIATION = 1e-2  # for a VAE without a linear code, whose channels may stay unused
+BLURRED_FRACTION = 0.25  # of augmented clips
+BLUR_FACTOR = 4  # a blurred clip has been shrunk by this factor, and enlarged again
 
 
 class VAERecipe(BaseRecipe):
@@ -46,7 +48,7 @@ class VAERecipe(BaseRecipe):
     l1_weight: float = 0.0
     kl_weight: float = 0.1
     seam_weight: float = 0.0  # of `seam_error`
-    augmented: bool = False  # also train on clips upside down, backwards and as negatives
+    augmented: bool = False  # also train on clips upside down, backwards, blurred and as negatives
     statistics_clips: PositiveInt = 256  # clips on which the latents' mean and deviation are measured after training
     fitted_batches: PositiveInt = 256  # batches on which the linear code is fitted
 
@@ -142,9 +144,18 @@ class VAEObjective(Objective[VAERecipe, VideoVAE]):
 
 
 def augment(frames: Float[Tensor, "B 3 T H W"], rng: random.Random) -> Float[Tensor, "B 3 T H W"]:
-    """Turn each clip upside down, reverse it and invert its colours, each with a probability of one half."""
-    flipped = (clip.flip([axis for axis in (1, 2) if rng.random() < 0.5]) for clip in frames)
-    return torch.stack([1 - clip if rng.random() < 0.5 else clip for clip in flipped])
+    """Turn each clip upside down, reverse it and invert its colours, each with a probability of one half. Blur some clips.
+
+    Stage 2 begins with blurred frames. A restorer that has never seen any draws faint lines into them.
+    """
+    clips = (clip.flip([axis for axis in (1, 2) if rng.random() < 0.5]) for clip in frames)
+    clips = (1 - clip if rng.random() < 0.5 else clip for clip in clips)
+    return torch.stack([_blurred(clip) if rng.random() < BLURRED_FRACTION else clip for clip in clips])
+
+
+def _blurred(clip: Float[Tensor, "3 T H W"]) -> Float[Tensor, "3 T H W"]:
+    small = F.interpolate(clip, scale_factor=1 / BLUR_FACTOR, mode="bicubic", antialias=True)
+    return F.interpolate(small, scale_factor=BLUR_FACTOR, mode="bicubic", antialias=True)
 
 
 def seam_error(frames: Float[Tensor, "B 3 T H W"]) -> Float[Tensor, ""]:

@@ -41,7 +41,7 @@ class Design(Strict):
     def _has_a_vae_that_learns(self) -> Self:
         if not self.restorer and not self.vae_networks:
             raise ValueError(
-                "design.restorer and design.vae_networks are both false, so the VAE has no layers to train; set either to true"
+                "without design.restorer and design.vae_networks, the VAE has no layers to train; set either to true"
             )
         return self
 

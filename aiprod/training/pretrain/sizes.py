@@ -101,7 +101,7 @@ TINY = Size(
     optimizer="muon",
     rate_factor=20.0,
     steps={
-        "vae": 1200,
+        "vae": 1500,
         "simple": 200,
         "compound": 200,
         "complex": 6000,
@@ -132,7 +132,7 @@ TINY = Size(
     control_spans=32,
     camera_spans=1000,
     refinement_sigmas=(0.1, 0.05, 0.0),  # started at a higher level, this small refiner overlays a static texture
-    rates=dict.fromkeys(("vae", "simple", "compound", "complex"), 4e-3),
+    rates=dict.fromkeys(("vae", "simple", "compound", "complex"), 4e-3) | {"upsampler": 5e-4},
     batches={"vae": 4},
 )
 

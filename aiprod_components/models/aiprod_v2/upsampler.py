@@ -91,8 +91,8 @@ def _enlarge_frames(vae: VideoVAE, latents: Float[Tensor, "B C T H W"], *, facto
     enlarged = list[Tensor]()
     for latent_frame in latents.split(1, dim=2):
         frames = vae.decode(latent_frame, decoded)
-        larger = F.interpolate(frames.flatten(1, 2), scale_factor=factor, mode="bicubic").unflatten(1, frames.shape[1:3])
-        enlarged.append(vae.encode(larger, encoded))
+        larger = F.interpolate(frames.flatten(1, 2), scale_factor=factor, mode="bicubic", antialias=True)
+        enlarged.append(vae.encode(larger.unflatten(1, frames.shape[1:3]), encoded))
     return torch.cat(enlarged, dim=2)
 
 

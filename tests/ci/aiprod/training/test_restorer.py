@@ -63,7 +63,7 @@ def test_an_untrained_upsampler_enlarges_the_restored_frames(networks, tmp_path)
     latents = 0.3 * torch.randn(1, 64, 3, 2, 3)
     with torch.no_grad():
         objective.prepare()
-        larger = F.interpolate(vae.decode(latents)[0], scale_factor=2, mode="bicubic")[None]
+        larger = F.interpolate(vae.decode(latents)[0], scale_factor=2, mode="bicubic", antialias=True)[None]
         torch.testing.assert_close(objective.model(latents), vae.encode(larger), atol=0.02, rtol=0)
     assert not any(weight.requires_grad for weight in objective.model.vae.parameters())
 
@@ -75,10 +75,12 @@ def test_a_step_between_blocks_is_a_seam_and_one_inside_a_block_is_none():
     assert errors == pytest.approx([0, 0, 0.25, 0.25], abs=1e-6)
 
 
-def test_augmenting_gives_eight_forms_of_a_clip():
-    clip = torch.rand(3, 2, 2, 2)
-    forms = {tuple(each.flatten().tolist()) for each in augment(clip.expand(100, -1, -1, -1, -1), random.Random(0))}
-    assert len(forms) == 8 and tuple((1 - clip.flip(1, 2)).flatten().tolist()) in forms
+def test_augmenting_gives_eight_forms_of_a_clip_and_blurs_a_quarter():
+    clip = torch.rand(3, 2, 8, 8, generator=torch.Generator().manual_seed(0))
+    clips = augment(clip.expand(400, -1, -1, -1, -1), random.Random(0))
+    sharp = [tuple(each.flatten().tolist()) for each in clips if each.std() > clip.std() / 2]
+    assert len(sharp) == pytest.approx(300, abs=26)  # three standard deviations
+    assert len(set(sharp)) == 8 and tuple((1 - clip.flip(1, 2)).flatten().tolist()) in sharp
 
 
 def test_a_vae_without_any_layers_is_refused():
