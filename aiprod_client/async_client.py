@@ -4,6 +4,7 @@
 """
 
 import logging
+import os
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from contextlib import aclosing
@@ -18,6 +19,7 @@ from aiprod_client.connection import Connection, Request
 from aiprod_client.errors import AiprodClientError, NoAnswerError, VideoTimeoutError, error_of_job
 from aiprod_client.events import follow
 from aiprod_client.many import DEFAULT_PATIENCE, IN_FLIGHT, Items, PromptRequest, Result
+from aiprod_client.media import MediaFile
 from aiprod_client.operator_api import OperatorCalls
 from aiprod_client.responses import not_aiprod, read_links, read_page, read_record, read_video
 from aiprod_client.retries import DEFAULT_RETRIES, NO_RETRIES, Deadline, Retries
@@ -70,7 +72,7 @@ class Calls(OperatorCalls, BatchCalls):
           metadata: Up to 16 key-value pairs of your own, such as an order's id. The job and its webhook show them.
           deadline_seconds: How soon you need the video. On a replica with several GPUs, an urgent video gets more of your share of them.
         """
-        body = settings.body(prompt) | _given(
+        body = settings.unread_body(prompt) | _given(
             webhook_url=webhook_url, priority=priority, user=user, metadata=metadata, deadline_seconds=deadline_seconds
         )
         return await self._video(routes.new_video(body, key=idempotency_key))
@@ -89,9 +91,8 @@ class Calls(OperatorCalls, BatchCalls):
 
         def prepare(index: int, wanted: PromptRequest) -> tuple[str, Request]:
             prompt, settings = many.split(wanted)
-            request = routes.new_video(settings.body(prompt), key=(key := f"{prefix}{index}"))
-            many.check_size(len(request.content or b""), is_form=request.headers["content-type"] != routes.JSON)
-            return key, request
+            key = f"{prefix}{index}"
+            return key, routes.new_video(settings.unread_body(prompt), key=key)
 
         exchange = http_exchanges.CreateExchange(self._connection)
         sleep = self._connection.backend.sleep
@@ -147,7 +148,7 @@ class Calls(OperatorCalls, BatchCalls):
     async def edit(
         self,
         prompt: str,
-        video: str | VideoJob | bytes,
+        video: str | VideoJob | bytes | os.PathLike[str],
         settings: VideoSettings = VideoSettings(),
         *,
         webhook_url: str | None = None,
@@ -161,16 +162,16 @@ class Calls(OperatorCalls, BatchCalls):
 
         Args:
           prompt: What the new video shows.
-          video: A video of the server, its id, or the bytes of any video file.
+          video: A video of the server, its id, or any video file: its bytes, or its path as a `Path`.
           settings: Settings of the new video.
           webhook_url, priority, deadline_seconds, idempotency_key: As in `create`.
           user, metadata: As in `create`. By default they are those of `video`.
         """
-        body = settings.body(prompt) | _given(
+        body = settings.unread_body(prompt) | _given(
             webhook_url=webhook_url, priority=priority, user=user, metadata=metadata, deadline_seconds=deadline_seconds
         )
-        if isinstance(video, bytes):
-            return await self._video(routes.edit(body, video, key=idempotency_key))
+        if isinstance(video, bytes | os.PathLike):
+            return await self._video(routes.edit(body, MediaFile.checked(video, name="video"), key=idempotency_key))
         return await self._video(routes.new_video({**body, "video": {"id": routes.id_of(video)}}, path="/edits", key=idempotency_key))
 
     async def extend(
@@ -334,7 +335,7 @@ class Calls(OperatorCalls, BatchCalls):
           timeout, on_change, patience: As in `wait`, whose errors this raises too.
         """
         started = time.perf_counter()
-        creation = routes.new_video(settings.body(prompt), key=None)
+        creation = routes.new_video(settings.unread_body(prompt), key=None)
         job = None
         try:
             job = await self._video(creation)
@@ -353,7 +354,7 @@ class Calls(OperatorCalls, BatchCalls):
 
     async def plan(self, prompt: str, settings: VideoSettings = VideoSettings()) -> dict[str, Any]:
         """Get the steps that a video would take and the work of each. Nothing is computed or stored."""
-        return read_record(await self._connection.send(routes.plan(settings.body(prompt))), required="steps")
+        return read_record(await self._connection.send(routes.plan(settings.unread_body(prompt))), required="steps")
 
     async def models(self) -> Models:
         """List the model families of the server, each with its pipelines, limits and defaults."""

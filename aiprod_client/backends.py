@@ -38,6 +38,11 @@ class AsyncBackend:
         """
         return await self._http.send(self._http.build_request(**request), stream=True, follow_redirects=follow_redirects)
 
+    async def as_content(self, chunks: Iterator[bytes]) -> AsyncIterator[bytes]:
+        """Pass on the chunks of a request's body. They are read in a thread, since they come from files."""
+        while (chunk := await anyio.to_thread.run_sync(next, chunks, None)) is not None:
+            yield chunk
+
     def time_limit(self, response: httpx2.Response, seconds: float) -> AbstractContextManager[Any]:
         """Limit the `with` block, which reads the response's body, to `seconds`. Only `BlockingBackend` needs `response` for this."""
         return anyio.fail_after(seconds)
@@ -75,6 +80,9 @@ class BlockingBackend:
         return httpx2.Response(
             response.status_code, headers=response.headers, stream=body, request=response.request, extensions=response.extensions
         )
+
+    def as_content(self, chunks: Iterator[bytes]) -> Iterator[bytes]:
+        return chunks
 
     @contextmanager
     def time_limit(self, response: httpx2.Response, seconds: float) -> Iterator[None]:

@@ -6,14 +6,12 @@ from dataclasses import dataclass, field
 from typing import Any
 from uuid import uuid4
 
-import httpx2
-
-from aiprod_client import downloads
+from aiprod_client import downloads, payloads
 from aiprod_client.connection import Connection, Request
 from aiprod_client.errors import AiprodClientError
+from aiprod_client.media import Media, MediaFile
 from aiprod_client.responses import read_record, video_of
 from aiprod_client.routes import VIDEOS, id_of
-from aiprod_client.settings import Media, read_media
 from aiprod_client.video import JobError, VideoJob
 
 MAX_LINES = 50_000  # the server's limit on the requests of one batch
@@ -69,7 +67,8 @@ class BatchCalls:
             if count > MAX_LINES or len(content) > MAX_BATCH_BYTES:
                 message = f"a batch has at most {MAX_LINES} requests and {MAX_BATCH_BYTES} bytes; split it before request {count}"
                 raise AiprodClientError(message, code="invalid_request", param="requests")
-        return await self._upload(bytes(content), name="requests.jsonl", purpose="batch", expires_after=expires_after)
+        file = MediaFile(bytes(content), len(content), "requests")
+        return await self._upload(file, name="requests.jsonl", purpose="batch", expires_after=expires_after)
 
     async def upload_media(self, media: Media, *, expires_after: int | None = None) -> str:
         """Upload an image, a video or an audio file once for many requests, and return the id of its file.
@@ -78,15 +77,13 @@ class BatchCalls:
           media: The file's bytes or its path. Requests name it as in `{"input_reference": {"file_id": ID}}`.
           expires_after: Seconds after which the server deletes the file, from an hour to 30 days. By default the server decides.
         """
-        return await self._upload(read_media(media), name="medium", purpose="user_data", expires_after=expires_after)
+        return await self._upload(MediaFile.checked(media, name="media"), name="medium", purpose="user_data", expires_after=expires_after)
 
-    async def _upload(self, content: bytes, *, name: str, purpose: str, expires_after: int | None) -> str:
+    async def _upload(self, file: MediaFile, *, name: str, purpose: str, expires_after: int | None) -> str:
         fields = {"purpose": purpose}
         if expires_after is not None:
             fields |= {"expires_after[anchor]": "created_at", "expires_after[seconds]": str(expires_after)}
-        files = {"file": (name, content)}
-        form = httpx2.Request("POST", "http://encoded.invalid", data=fields, files=files)
-        request = Request("POST", "/v1/files", content=form.read(), headers={"content-type": form.headers["content-type"]})
+        request = Request("POST", "/v1/files", content=payloads.encode_form(fields, {"file": file}, filename=name))
         return (await self._record(request))["id"]
 
     async def delete_file(self, file_id: str) -> None:
@@ -101,8 +98,8 @@ class BatchCalls:
           hours: Requests that are not finished after this many hours expire.
           idempotency_key: Repeating the call with the same key returns the same batch. By default each call has a new key.
         """
-        body = json.dumps({"input_file_id": file_id, "endpoint": VIDEOS, "completion_window": f"{hours}h"}).encode()
-        headers = {"content-type": "application/json", "idempotency-key": idempotency_key or str(uuid4())}
+        body = payloads.encode_json({"input_file_id": file_id, "endpoint": VIDEOS, "completion_window": f"{hours}h"})
+        headers = {"idempotency-key": idempotency_key or str(uuid4())}
         return _batch_of(await self._record(Request("POST", "/v1/batches", content=body, headers=headers)))
 
     async def retrieve_batch(self, batch: str | Batch) -> Batch:

@@ -16,6 +16,8 @@ import httpx2
 
 from aiprod_client.backends import Backend, T
 from aiprod_client.errors import AiprodClientError, NoAnswerError
+from aiprod_client.media import CHUNK_BYTES
+from aiprod_client.payloads import Payload
 from aiprod_client.responses import error_of
 from aiprod_client.retries import NO_DEADLINE, Deadline, Retries
 
@@ -31,7 +33,7 @@ class Request:
     path: str
     params: Mapping[str, str | int] = field(default_factory=dict[str, str | int])
     headers: Mapping[str, str] = field(default_factory=dict[str, str])
-    content: bytes | None = None
+    content: Payload | None = None
     timeout: float | None = None
 
 
@@ -77,12 +79,17 @@ class Connection:
         self, request: Request, *, deadline: Deadline = NO_DEADLINE, follow_redirects: bool = True
     ) -> AsyncIterator[httpx2.Response]:
         """Yield a response to stream with `chunks` or `events`, and close it after the block. An error's body is already read."""
+        headers = dict(request.headers)
+        content = None
+        if (payload := request.content) is not None:
+            headers |= {"content-type": payload.content_type, "content-length": str(payload.size)}
+            content = b"".join(payload.chunks()) if payload.size <= CHUNK_BYTES else self.backend.as_content(payload.chunks())
         arguments = {
             "method": request.method,
             "url": request.path,
             "params": dict(request.params) or None,
-            "headers": dict(request.headers),
-            "content": request.content,
+            "headers": headers,
+            "content": content,
             "timeout": _http_timeout(deadline.cap(request.timeout or self._timeout)),
         }
         with self._no_answer_errors():

@@ -21,13 +21,14 @@ from typing import Any, Self
 import anyio
 import anyio.to_thread
 
-from aiprod_client import many
+from aiprod_client import many, payloads
 from aiprod_client.backends import run_each
 from aiprod_client.errors import AiprodClientError, NoAnswerError
 from aiprod_client.many import DEFAULT_PATIENCE, IN_FLIGHT, Items, PromptRequest, Result, Sleep
+from aiprod_client.media import Media, MediaFile
 from aiprod_client.playback import FailureBackoff
 from aiprod_client.retries import DEFAULT_RETRIES, MAX_RETRY_AFTER_SECONDS, is_outage
-from aiprod_client.settings import FILE_LISTS, FILES, Media, VideoSettings, as_list, is_video_id, read_media
+from aiprod_client.settings import FILE_LISTS, FILES, VideoSettings, files_in, is_video_id, with_data_urls
 from aiprod_client.transports import is_this_machine
 
 try:
@@ -44,7 +45,7 @@ _PROTOBUF_FIELDS = {field.name for field in pb.CreateVideoRequest.DESCRIPTOR.fie
 STATUSES = [name.lower() for name, number in pb.Video.Status.items() if number]  # job statuses; the enum's 0 means unspecified
 # The number of requests that `create_many` keeps in flight. More requests hide more network latency, but take more memory.
 CREATES_IN_FLIGHT = 16
-UPLOAD_CHUNK_BYTES = 2**20  # bytes of an upload per message
+SEND_BY_UPLOAD = "send smaller files, or upload large ones with upload_media"  # the way out if a message is too large
 CHANNEL_OPTIONS = {
     # A stream may be silent for hours, so pings detect a dead connection. Servers refuse more than one ping in five minutes.
     "grpc.keepalive_time_ms": 360_000,
@@ -54,32 +55,28 @@ CHANNEL_OPTIONS = {
 
 
 def ask_for(prompt: str, settings: VideoSettings = VideoSettings()) -> pb.CreateVideoRequest:
-    """Build the request message for `GrpcClient.create`, `generate` and `plan`."""
-    # The HTTP API takes files as data URLs in the JSON body. Here they are attached as raw bytes, in `request.files`.
-    # FILES maps each setting that is one file to its request field and the key of its URL, such as "image_url".
-    attachments = {name: getattr(settings, setting) for setting, (name, _) in FILES.items()}
-    # FILE_LISTS maps each setting that is a list of files to the key of their URLs.
-    # Lists of videos and of audio files are attached too. Only lists of images stay in the body.
-    attached_lists = [name for name, url_key in FILE_LISTS.items() if url_key != "image_url" and getattr(settings, name)]
-    cleared_settings = dict.fromkeys([*FILES, *attached_lists])
-    shots = list(settings.shots)
-    for index, shot in enumerate(shots):
+    """Build the request message for `GrpcClient.create`, `generate` and `plan`. Raises AiprodClientError if it is too large."""
+    # The HTTP API takes files as data URLs in the JSON body. Here most are attached as raw bytes, in `request.files`.
+    body = settings.unread_body(prompt)
+    files = list(files_in(body))
+    payloads.check_size(sum(file.size for file in files), files, limit=payloads.MAX_JSON_BYTES, way_out=SEND_BY_UPLOAD)
+    attached: dict[str, MediaFile] = {}
+    for setting, (name, key) in FILES.items():
+        if getattr(settings, setting) is not None and key in body[name]:
+            attached[name] = body.pop(name)[key]
+    for name, key in FILE_LISTS.items():
+        if key != "image_url" and getattr(settings, name):
+            for index, entry in enumerate(body[name]):
+                if key in entry:
+                    entry["file"] = f"{name}.{index}"
+                    attached[entry["file"]] = entry.pop(key)
+    for index, shot in enumerate(settings.shots):
         if shot.video is not None and not is_video_id(shot.video):
-            attachments[f"shots.{index}.video"] = shot.video
-            shots[index] = replace(shot, video=None)
-    body = replace(settings, **cleared_settings, shots=shots).body(prompt)
-    for name in attached_lists:
-        # The body refers to each file of the list by its attachment's name, such as `reference_videos.0`.
-        files = {f"{name}.{index}": media for index, media in enumerate(as_list(getattr(settings, name)))}
-        body[name] = [{"file_id": media} if is_video_id(media) else {"file": at} for at, media in files.items()]
-        attachments |= {at: media for at, media in files.items() if not is_video_id(media)}
-    for name in [name for name, media in attachments.items() if is_video_id(media)]:
-        body[name] = {"file_id": attachments.pop(name)}
+            attached[f"shots.{index}.video"] = body["shots"][index].pop("video")["video_url"]
+    body = with_data_urls(body)
     request = pb.CreateVideoRequest(**{name: value for name, value in body.items() if name in _PROTOBUF_FIELDS})
     request.settings.update({name: value for name, value in body.items() if name not in _PROTOBUF_FIELDS})
-    for name, media in attachments.items():
-        if media is not None:
-            request.files[name] = read_media(media)
+    request.files.update({name: file.read() for name, file in attached.items()})
     return request
 
 
@@ -243,11 +240,22 @@ class GrpcClient:
 
     def upload_media(self, media: Media) -> pb.File:
         """Upload a file that is too large for a request. Settings name it as `more={"reference_video": {"file_id": file.id}}`."""
-        data = read_media(media)
-        starts = range(0, len(data), UPLOAD_CHUNK_BYTES)
-        pieces = (pb.UploadMediaRequest(data=data[start : start + UPLOAD_CHUNK_BYTES], size=len(data)) for start in starts)
-        with _errors(self.target):
-            return self._rpcs["UploadMedia"](pieces, metadata=self._metadata)
+        file = MediaFile.checked(media, name="media")
+        failures: list[AiprodClientError] = []  # gRPC would only log an error of the iterator
+
+        def pieces() -> Iterator[pb.UploadMediaRequest]:
+            try:
+                yield from (pb.UploadMediaRequest(data=chunk, size=file.size) for chunk in file.chunks())
+            except AiprodClientError as error:
+                failures.append(error)
+
+        try:
+            with _errors(self.target):
+                return self._rpcs["UploadMedia"](pieces(), metadata=self._metadata)
+        except AiprodClientError:
+            if failures:  # the server has refused the file as too short
+                raise failures[0] from None
+            raise
 
     def upload_file(self, content: bytes) -> pb.File:
         """Upload the requests of a batch, as JSON lines."""
@@ -419,7 +427,7 @@ class _Streams:
         def prepare(index: int, wanted: PromptRequest | pb.CreateVideoRequest) -> tuple[str, pb.CreateVideoRequest]:
             request = pb.CreateVideoRequest()  # a copy: it may be sent again after the caller has changed its own
             request.CopyFrom(wanted if isinstance(wanted, pb.CreateVideoRequest) else ask_for(*many.split(wanted)))
-            many.check_size(request.ByteSize())
+            payloads.check_size(request.ByteSize(), [], limit=payloads.MAX_JSON_BYTES, way_out=SEND_BY_UPLOAD)
             return f"{prefix}{index}", request
 
         with closing(CreateExchange(self._start("CreateVideos"), explain=self._explain, take=self.take)) as exchange:

@@ -67,7 +67,8 @@ class CreateExchange(_Exchange):
             return [(key, read_video(await self._send(request)), None)]
         except AiprodClientError as error:
             # The code "http_error" marks a response that is not from the API, such as a proxy's. Of those, only 413 concerns one request.
-            if error.status == 413 or (error.status in REQUEST_ERROR_STATUSES and error.code != "http_error"):
+            is_refused = error.status == 413 or (error.status in REQUEST_ERROR_STATUSES and error.code != "http_error")
+            if is_refused or error.code == "invalid_media":  # a file that changes while it is sent gives no status
                 return [(key, None, error)]
             raise
 

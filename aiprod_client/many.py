@@ -195,12 +195,6 @@ def split(wanted: PromptRequest) -> tuple[str, VideoSettings]:
             raise ValueError(f"a request must be a prompt or (prompt, VideoSettings), got {repr(wanted)[:60]}")
 
 
-def check_size(size: int, *, is_form: bool = False) -> None:
-    maximum = routes.MAX_FORM_BYTES if is_form else routes.MAX_JSON_BYTES
-    if size > maximum:
-        raise ValueError(f"the request must be at most {maximum} bytes, got {size}; send smaller files")
-
-
 def _prepare_id(index: int, video: Any) -> tuple[str, None]:
     """The key of a video to follow is its id. Raises AiprodClientError."""
     name = getattr(video, "id", video)

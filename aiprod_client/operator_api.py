@@ -3,15 +3,15 @@
 The methods return the server's responses as dictionaries. The reference of the HTTP API describes their fields.
 """
 
-import json
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from typing import Any
 
 from aiprod_client.connection import Connection, Request
 from aiprod_client.errors import AiprodClientError
+from aiprod_client.payloads import encode_json
 from aiprod_client.responses import read_record
-from aiprod_client.routes import JSON, id_of
+from aiprod_client.routes import id_of
 
 ROOT = "/v1/operator"
 SLOW_SECONDS = 90.0  # the timeout of slow requests, which build a large report or wait for cancelled jobs to stop
@@ -170,13 +170,7 @@ class OperatorCalls:
             bodies = [{**body, "confirmed": confirmed[at : at + MAX_IDS]} for at in range(0, len(confirmed), MAX_IDS)]
         total: Record = {"jobs": 0, "batches": 0, "ids": []}
         while bodies:
-            request = Request(
-                "POST",
-                f"{ROOT}/{action}",
-                headers={"content-type": JSON},
-                content=json.dumps(_given(bodies[0])).encode(),
-                timeout=SLOW_SECONDS,
-            )
+            request = Request("POST", f"{ROOT}/{action}", content=encode_json(_given(bodies[0])), timeout=SLOW_SECONDS)
             page = read_record(await self._connection.send(request), required="ids")
             for name in total:
                 total[name] += page[name]

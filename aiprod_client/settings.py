@@ -6,21 +6,17 @@ To send a field of the API that has no setting, put it into the dict `VideoSetti
 Each setting is also a command-line option. The option's help text is the setting's line in the docstring of VideoSettings.
 """
 
-import base64
 import os
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field, fields
-from pathlib import Path
 from typing import Any
 
+from aiprod_client.media import Media, MediaFile
+
 Track = Sequence[tuple[int, float, float]]  # a path of motion, as points (frame, x, y)
-Media = bytes | str | os.PathLike[str]  # the content of a file, its path, or a VIDEO_ID
 VIDEO_ID = re.compile(r"video_[0-9a-f]{32}(/last_frame)?")  # names a video on the server, or its last frame
 
-# Media types by a file's first bytes. This only labels the data URL; the server checks the file itself.
-_MEDIA_TYPES = {b"\x89PNG": "image/png", b"\xff\xd8\xff": "image/jpeg", b"RIFF": "image/webp", b"\x1aE\xdf\xa3": "video/webm"}
-_DEFAULT_MEDIA_TYPE = "application/octet-stream"  # the media type of all other files
 # For each setting that is a file: its field in the request body, and the key of its URL within that field.
 # For example, `image` is sent as {"input_reference": {"image_url": URL}}.
 FILES = {
@@ -143,24 +139,31 @@ class VideoSettings:
     more: Mapping[str, Any] = field(default_factory=dict[str, Any])
 
     def body(self, prompt: str) -> dict[str, Any]:
-        """Return the JSON body of a request for this video. Raises ValueError if `more` repeats a setting."""
+        """Return the JSON body of a request for this video.
+
+        Raises ValueError if `more` repeats a setting, and AiprodClientError for a file that is too large.
+        """
+        return with_data_urls(self.unread_body(prompt))
+
+    def unread_body(self, prompt: str, *, at: str = "") -> dict[str, Any]:
+        """Return `body` with a MediaFile in place of each data URL. In errors, `at` precedes the names of fields."""
         plain = [setting.name for setting in fields(self) if setting.name not in _CONVERTED]
         values = {name: getattr(self, name) for name in plain}
         body: dict[str, Any] = {"prompt": prompt, **{name: value for name, value in values.items() if value is not None}}
         for setting, (name, key) in FILES.items():
             if (media := getattr(self, setting)) is not None:
-                body[name] = as_medium(media, key)
+                body[name] = as_medium(media, key, name=at + name)
         for name, key in FILE_LISTS.items():
             if listed := getattr(self, name):
-                body[name] = [as_medium(media, key) for media in as_list(listed)]
+                body[name] = [as_medium(media, key, name=f"{at}{name}.{index}") for index, media in enumerate(as_list(listed))]
         if self.keyframes:
-            body["keyframes"] = [_keyframe(keyframe) for keyframe in self.keyframes]
+            body["keyframes"] = [_keyframe(each, name=f"{at}keyframes.{index}") for index, each in enumerate(self.keyframes)]
         if tracks := _without_arrays(self.tracks):
             body["tracks"] = [[list(point) for point in track] for track in tracks]
         if self.loras:
             body["loras"] = [{"name": name, "scale": scale} for name, scale in self.loras.items()]
         if self.shots:
-            body["shots"] = [shot.body() for shot in self.shots]
+            body["shots"] = [shot.unread_body(at=f"shots.{index}.") for index, shot in enumerate(self.shots)]
         if twice := sorted(body.keys() & self.more.keys()):
             raise ValueError(f"more gives {twice[0]}, which is given already; leave one out")
         return _without_arrays(body | dict(self.more))
@@ -187,11 +190,11 @@ class Shot:
     fade_seconds: float | None = None
     mute: bool | None = None
 
-    def body(self) -> dict[str, Any]:
-        """Return the shot as the body of its film has it."""
-        video = None if self.video is None else as_medium(self.video, "video_url")
+    def unread_body(self, *, at: str) -> dict[str, Any]:
+        """Return the shot as the `unread_body` of its film has it."""
+        video = None if self.video is None else as_medium(self.video, "video_url", name=f"{at}video")
         own = {"video": video, "continues": self.continues, "fade_seconds": self.fade_seconds, "mute": self.mute}
-        return self.settings.body(self.prompt) | {name: value for name, value in own.items() if value is not None}
+        return self.settings.unread_body(self.prompt, at=at) | {name: value for name, value in own.items() if value is not None}
 
 
 _CONVERTED = (*FILES, *FILE_LISTS, "keyframes", "tracks", "loras", "shots", "more")  # settings that a body has in another form
@@ -210,9 +213,27 @@ def _without_arrays(value: Any) -> Any:
     return value
 
 
-def _keyframe(keyframe: Keyframe) -> dict[str, Any]:
+def files_in(value: Any) -> Iterator[MediaFile]:
+    """Yield the files of an `unread_body`."""
+    if isinstance(value, MediaFile):
+        yield value
+    elif isinstance(value, dict | list):
+        for inner in value.values() if isinstance(value, dict) else value:
+            yield from files_in(inner)
+
+
+def with_data_urls(value: Any) -> Any:
+    """Read the files of an `unread_body`, and return it with their data URLs."""
+    if isinstance(value, dict):
+        return {name: with_data_urls(inner) for name, inner in value.items()}
+    if isinstance(value, list):
+        return [with_data_urls(inner) for inner in value]
+    return value.data_url() if isinstance(value, MediaFile) else value
+
+
+def _keyframe(keyframe: Keyframe, *, name: str) -> dict[str, Any]:
     strength = {} if keyframe.strength is None else {"strength": keyframe.strength}
-    return {"frame": keyframe.frame, **as_medium(keyframe.picture, "image_url"), **strength}
+    return {"frame": keyframe.frame, **as_medium(keyframe.picture, "image_url", name=name), **strength}
 
 
 def as_list(media: Media | Sequence[Media]) -> Sequence[Media]:
@@ -224,18 +245,6 @@ def is_video_id(media: object) -> bool:
     return isinstance(media, str) and VIDEO_ID.fullmatch(media) is not None
 
 
-def as_medium(media: Media, key: str) -> dict[str, Any]:
-    """Return a file as a body has it: by its id, or as a URL under `key`."""
-    return {"file_id": media} if is_video_id(media) else {key: data_url(media, key)}
-
-
-def read_media(media: Media) -> bytes:
-    return media if isinstance(media, bytes) else Path(media).read_bytes()
-
-
-def data_url(media: Media, key: str) -> str:
-    """Return a file as the URL that a body has under `key`."""
-    otherwise = "video/mp4" if key == "video_url" else _DEFAULT_MEDIA_TYPE
-    data = read_media(media)
-    media_type = next((kind for start, kind in _MEDIA_TYPES.items() if data.startswith(start)), otherwise)
-    return f"data:{media_type};base64,{base64.b64encode(data).decode()}"
+def as_medium(media: Media, key: str, *, name: str) -> dict[str, Any]:
+    """Return the field `name` of an `unread_body`: a video's id, or the file under `key`."""
+    return {"file_id": media} if is_video_id(media) else {key: MediaFile.checked(media, name=name, key=key)}

@@ -18,6 +18,15 @@ BYTE_ORDER_MARKS = {
 # The first bytes of binary files that users may pass instead of text, with what the error calls each.
 BINARY_FORMATS = {b"PK\3\4": "a spreadsheet or an archive", b"\xd0\xcf\x11\xe0": "a spreadsheet", b"PAR1": "a Parquet file"}
 SAVE_AS_UTF8 = "save it as UTF-8"
+MAX_REQUESTS_BYTES = 1_000_000_000  # of a batch's table or a film's file; a server takes far less
+
+
+def check_text_size(path: Path, *, field: str) -> None:
+    """Raise InvalidRequestError for a file of requests that is too large to read, such as a video that was named by mistake."""
+    size = path.stat().st_size if path.is_file() else 0
+    if size > MAX_REQUESTS_BYTES:
+        message = f"{field} must be at most {MAX_REQUESTS_BYTES // 10**6} MB, got {size:,} bytes in {path}; name a text file, or split it"
+        raise InvalidRequestError(message, field=field)
 
 
 def read_text(path: str | Path, *, error_type: ErrorType = InvalidRequestError) -> str:

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from aiprod_client.settings import data_url
+from aiprod_client.media import MediaFile
 
 LEGACY_DIGEST_LENGTH = 16  # the number of hex digits that `Row.legacy_digest` returns
 
@@ -55,7 +55,7 @@ class Row:
 
         This form hashes the body together with the blank fields, and with each media file inlined as a data URL.
         """
-        body = _replace_media(self.body, lambda key, medium: {key: data_url(medium.source, key)})
+        body = _replace_media(self.body, lambda key, medium: {key: MediaFile.checked(medium.source, name=key, key=key).data_url()})
         return _hash({**self.blank_cells, **body})[:LEGACY_DIGEST_LENGTH]
 
 

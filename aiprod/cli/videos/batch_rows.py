@@ -24,11 +24,11 @@ from aiprod.cli.videos.inline_options import split_prompt
 from aiprod.cli.videos.outputs import IMAGE_FORMATS, with_image_defaults
 from aiprod.cli.videos.prompt_files import PROMPT_COLUMN_HINT, Say, read_prompt_file
 from aiprod_client.batches import MAX_LINES
+from aiprod_client.media import MAX_FILE_BYTES, MAX_IMAGE_BYTES, MediaFile
 from aiprod_client.settings import VideoSettings, is_video_id
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.files.tables.records import Record
 from aiprod_components.files.text_files import same_name
-from aiprod_components.media.readers.video_probe import MAX_BYTES
 from aiprod_components.pipelines import PIPELINES
 from aiprod_components.words import words_in
 from deployments.service.batch_input import ENDPOINT, IMAGES_ENDPOINT
@@ -146,9 +146,9 @@ class _RowReader:
         self._filled_by_roles = set(roles.values())
         self._plain_prompts = plain_prompts
         self._plugins = plugins
-        self._files: dict[str, MediaPlaceholder] = {}
+        self._files: dict[tuple[str, str], MediaPlaceholder] = {}  # by a cell's text and the key of its URL
         self._lines_by_id: dict[str, int] = {}
-        self._options = _hold_media(with_image_defaults(settings).body(""))
+        self._options = _hold_media(with_image_defaults(settings).unread_body(""))
         del self._options["prompt"]
 
     def read(self, record: Record, position: int) -> Iterator[Row]:
@@ -267,9 +267,9 @@ class _RowReader:
             return value
         if is_video_id(value) and not (self._folder / value).exists():
             return {"file_id": value}
-        if value not in self._files:
-            self._files[value] = _find_medium(value, self._folder)
-        return {key: self._files[value]}
+        if (value, key) not in self._files:
+            self._files[value, key] = _find_medium(value, self._folder, max_bytes=MAX_IMAGE_BYTES if key == "image_url" else MAX_FILE_BYTES)
+        return {key: self._files[value, key]}
 
     def _claim(self, id: str, line: int) -> None:
         if (known := self._lines_by_id.get(id.casefold())) is not None:
@@ -316,15 +316,15 @@ def _how_to_ignore(column: str) -> str:
     return f"leave the column out with --ignore-column {shown(column)}"
 
 
-def _find_medium(name: str, folder: Path) -> MediaPlaceholder:
+def _find_medium(name: str, folder: Path, *, max_bytes: int) -> MediaPlaceholder:
     """Hash the file that a cell names, also with Windows' backslashes. Raises InvalidRequestError."""
     try:
         path = folder / name
         if not path.exists():
             path = folder / name.replace("\\", "/")
         size = path.stat().st_size
-        if not 1 <= size <= MAX_BYTES:
-            raise InvalidRequestError(f"names a file of {size} bytes, {shown(name)}; it must have 1 to {MAX_BYTES}")
+        if not 1 <= size <= max_bytes:
+            raise InvalidRequestError(f"names a file of {size} bytes, {shown(name)}; it must have 1 to {max_bytes}")
         with path.open("rb") as file:
             return MediaPlaceholder(hashlib.file_digest(file, "sha256").hexdigest(), size, path)
     except (OSError, ValueError) as error:
@@ -333,11 +333,16 @@ def _find_medium(name: str, folder: Path) -> MediaPlaceholder:
 
 
 def _hold_media(value: Any, key: str = "") -> Any:
-    """Replace the data URLs in the options' body by media, so that each is uploaded once."""
+    """Replace the files and data URLs in the options' body by placeholders, so that each is uploaded once."""
     if isinstance(value, Mapping):
         return {name: _hold_media(inner, name) for name, inner in value.items()}
     if isinstance(value, list):
         return [_hold_media(inner) for inner in value]
+    if isinstance(value, MediaFile):
+        digest = hashlib.sha256()
+        for chunk in value.chunks():
+            digest.update(chunk)
+        return MediaPlaceholder(digest.hexdigest(), value.size, value.source)
     if key not in URL_KEYS.values() or not str(value).startswith("data:"):
         return value
     data = base64.b64decode(value.partition(",")[2])

@@ -11,6 +11,7 @@ from aiprod_client.settings import FILES, VideoSettings, as_medium, is_video_id
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.files import user_files
 from aiprod_components.files.config_files import read_yaml
+from aiprod_components.files.text_files import check_text_size
 from deployments.service.parsing.defaults import set_in_other_words
 from deployments.service.parsing.uploads import LIST_URL_KEYS, URL
 
@@ -24,6 +25,7 @@ def with_film(prompt: str, settings: VideoSettings, file: Path, *, output: Path 
     """
     if settings.output_format not in (None, "mp4"):
         raise InvalidRequestError(f"a film is an mp4, got {settings.output_format}; write an .mp4 or a .gif", field="output")
+    check_text_size(file, field="film")
     content = read_yaml(file).content
     if not isinstance(content, dict) or not isinstance(content.get("shots"), list):
         raise InvalidRequestError(f"{file} must have `shots`, a list; see docs/videos/films.md", field="film")
@@ -39,7 +41,7 @@ def with_film(prompt: str, settings: VideoSettings, file: Path, *, output: Path 
             raise InvalidRequestError(f"{name} in {file} must be a text, got {shown(body[name])}; put it in quotes", field=name)
     prompt = prompt or body.get("prompt") or ""
     settings = replace(settings, model=settings.model or body.pop("model", None))
-    given = settings.body(prompt).keys()
+    given = settings.unread_body(prompt).keys()
     replaced = given | set_in_other_words(given)
     return prompt, replace(settings, more={**settings.more, **{name: value for name, value in body.items() if name not in replaced}})
 
@@ -62,10 +64,10 @@ def _read(value: Any, key: str, *, field: str, folder: Path, output: Path | None
     if URL.match(value):
         return {key: value}
     if is_video_id(value):
-        return as_medium(value, key)
+        return as_medium(value, key, name=field)
     try:
         path = folder / Path(value).expanduser()
-        medium = as_medium(path, key)
+        medium = as_medium(path, key, name=field)
     except (OSError, ValueError, RuntimeError) as error:  # RuntimeError: the home folder of an unknown user
         reason = error.strerror if isinstance(error, OSError) else error
         raise InvalidRequestError(f"{field} {shown(value)} cannot be read: {reason}; paths begin in {folder}", field=field) from error

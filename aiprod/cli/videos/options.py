@@ -17,8 +17,9 @@ import typer
 from aiprod.cli import exits
 from aiprod.cli.terminal import Warn
 from aiprod_client.errors import AiprodClientError
+from aiprod_client.media import Media, MediaFile
 from aiprod_client.settings import FILE_LISTS, FILES, Keyframe, VideoSettings, is_video_id
-from aiprod_components.errors import InvalidRequestError, Subcode, with_hint
+from aiprod_components.errors import InvalidMediaError, InvalidRequestError, Subcode, with_hint
 
 SETTINGS = {setting.name: setting.type for setting in fields(VideoSettings)}  # each setting's type, by name
 # Each setting's help text, by name. The pattern matches the docstring's indented lines of the form "name: text".
@@ -114,8 +115,8 @@ def with_settings(command: Callable[..., None]) -> Callable[..., None]:
     @functools.wraps(command)
     def collect(**arguments: Any) -> None:
         chosen: dict[str, Any] = {name: arguments.pop(name) for name in OPTIONS}
-        chosen |= {name: _read(chosen[name], field=name) for name in FILES if name in chosen}
-        chosen |= {name: tuple(_read(Path(file), field=name) for file in chosen[name] or []) for name in FILE_LISTS}
+        chosen |= {name: _checked(chosen[name], key, field=name) for name, (_, key) in FILES.items() if name in chosen}
+        chosen |= {name: tuple(_checked(Path(file), key, field=name) for file in chosen[name] or []) for name, key in FILE_LISTS.items()}
         if len(chosen["reference_videos"]) == 1:
             (chosen["reference_video"],) = chosen.pop("reference_videos")
         chosen["keyframes"] = tuple(map(_keyframe, chosen["keyframes"] or []))
@@ -135,12 +136,14 @@ def with_settings(command: Callable[..., None]) -> Callable[..., None]:
     return collect
 
 
-def _read(file: Path | None, *, field: str) -> bytes | str | None:
-    """Return a file's bytes. The id of a video stays as it is, unless a file has that name."""
+def _checked(file: Path | None, key: str, *, field: str) -> Media | None:
+    """Return the path of a file that can be sent, or a pipe's bytes. The id of a video stays as it is, unless a file has that name."""
     if file is not None and is_video_id(file.as_posix()) and not file.exists():
         return file.as_posix()
     try:
-        return None if file is None else file.read_bytes()
+        return None if file is None else MediaFile.checked(file, name=field, key=key).source
+    except AiprodClientError as error:
+        raise InvalidMediaError(error.message, field=field) from error
     except OSError as error:
         raise InvalidRequestError(f"{field} {file} cannot be read: {error.strerror}", field=field) from error
 
@@ -149,7 +152,7 @@ def _keyframe(text: str) -> Keyframe:
     frame, _, file = text.partition("=")
     if not re.fullmatch(r"\d{1,9}", frame, re.ASCII) or not file:
         raise InvalidRequestError(f"keyframe must be FRAME=FILE, such as 16=middle.png, got {text!r}", field="keyframes")
-    image = _read(Path(file), field="keyframe")
+    image = _checked(Path(file), "image_url", field="keyframe")
     assert image is not None
     return Keyframe(image, int(frame))
 

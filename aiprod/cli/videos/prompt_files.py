@@ -15,7 +15,7 @@ from aiprod_components.errors import InvalidRequestError, MissingColumnError, sh
 from aiprod_components.files.tables import read_table
 from aiprod_components.files.tables.grids import HEADER_SEARCH_LINES, NON_DATA_LINE, SEPARATORS, Sheet, read_sheet, split_line
 from aiprod_components.files.tables.records import Names, Record, Table
-from aiprod_components.files.text_files import read_user_text
+from aiprod_components.files.text_files import check_text_size, read_user_text
 
 Say = Callable[[str], object]  # prints a note for the user
 
@@ -55,6 +55,7 @@ def read_prompt_file(
     `column` is the name of the prompt column, if the user gave one. `ignored` has the names given with --ignore-column.
     `plugin_fields` has the request fields that plugins add. Raises InvalidRequestError.
     """
+    check_text_size(path, field="file")
     ending = path.suffix.lower()
     may_be_list = ending not in (*WORKBOOK_SUFFIXES, *TABLE_SUFFIXES) and not column
     if may_be_list and (records := _read_list(path, say, encoding)) is not None:

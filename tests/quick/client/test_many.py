@@ -11,8 +11,9 @@ from typing import Any
 
 import pytest
 
-from aiprod_client import AiprodClientError, AsyncClient, NoAnswerError, Retries, VideoSettings, http_exchanges, many, routes
+from aiprod_client import AiprodClientError, AsyncClient, NoAnswerError, Retries, VideoSettings, http_exchanges, many, media, payloads
 from aiprod_client.grpc_client import CREATES_IN_FLIGHT, AsyncGrpcClient, GrpcClient
+from aiprod_components.media.readers import image_decoder, video_probe
 from deployments.service import follower as following
 from deployments.service.parsing import body
 from testbed.servers.api import Api, make_api
@@ -127,8 +128,9 @@ def test_a_setting_of_a_type_that_cannot_be_sent_fails_alone(site: Site) -> None
 
 
 def test_the_limits_of_the_client_are_the_server_s() -> None:
-    assert (routes.MAX_JSON_BYTES, many.MAX_IN_FLIGHT) == (body.MAX_BYTES, following.MAX_IN_FLIGHT)
-    assert routes.MAX_FORM_BYTES == body.MAX_MULTIPART_BYTES
+    assert (payloads.MAX_JSON_BYTES, many.MAX_IN_FLIGHT) == (body.MAX_BYTES, following.MAX_IN_FLIGHT)
+    assert payloads.MAX_FORM_BYTES == body.MAX_MULTIPART_BYTES
+    assert (media.MAX_IMAGE_BYTES, media.MAX_FILE_BYTES) == (image_decoder.MAX_BYTES, video_probe.MAX_BYTES)
 
 
 def test_a_full_queue_holds_up_the_sender_of_an_endless_iterable(site: Site) -> None:

@@ -5,8 +5,7 @@ import json
 import pytest
 import yaml
 
-from aiprod_client import Shot, VideoSettings
-from aiprod_client import routes as client_routes
+from aiprod_client import Shot, VideoSettings, payloads
 from aiprod_client.grpc_client import ask_for
 from aiprod_components.media.decode import decode_video
 from tests.support.bodies import body_for, footage, image_url, picture, sound, video_url
@@ -104,7 +103,7 @@ def test_both_clients_and_the_command_send_the_same_film(server, tmp_path, monke
     settings = VideoSettings(**DEFAULTS, shots=shots, sound=tmp_path / "music.wav")
     by_http = server.client.generate("", settings).data
     assert server.grpc.download(server.ended(server.grpc.create(ask_for("", settings)).id)["id"]) == by_http
-    monkeypatch.setattr(client_routes, "MAX_JSON_BYTES", 0)  # as for large files
+    monkeypatch.setattr(payloads, "MAX_JSON_BYTES", 0)  # as for large files
     assert server.client.generate("", settings).data == by_http
     listed = [{"prompt": "a red ball", "input_reference": "first.png"}, {"video": "end.mp4", "fade_seconds": 0.125}]
     (tmp_path / "film.yaml").write_text(yaml.safe_dump(DEFAULTS | {"seed": 99, "sound": "music.wav", "shots": listed}))

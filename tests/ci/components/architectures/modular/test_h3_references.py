@@ -12,7 +12,7 @@ from diffusers.modular_pipelines.minimax_h3.modular_pipeline import resolve_canv
 from typer.testing import CliRunner
 
 from aiprod.cli.main import app
-from aiprod_client import VideoSettings, routes
+from aiprod_client import VideoSettings, payloads
 from aiprod_client.grpc_client import ask_for
 from aiprod_components.architectures.modular.kinds import H3
 from aiprod_components.architectures.modular.references import References
@@ -130,7 +130,7 @@ def test_every_client_gets_the_same_video(h3, model, original, tmp_path, monkeyp
         ids = [server.ask(BODY | as_fields(files)), server.grpc.create(ask_for(PROMPT, settings)).id]
         stored = {field: [{"file_id": server.client.upload_media(each)} for each in listed] for field, listed in files.items()}
         ids.append(server.ask(BODY | stored))
-        monkeypatch.setattr(routes, "MAX_JSON_BYTES", 0)  # so that it sends a form
+        monkeypatch.setattr(payloads, "MAX_JSON_BYTES", 0)  # so that it sends a form
         ids.append(server.client.create(PROMPT, settings).id)
         assert [server.ended(each)["frames_sha256"] for each in ids] == [expected] * 4
 

@@ -36,7 +36,9 @@ def stored_sizes(api, video_id):
 def test_the_client_sends_a_large_video_as_a_file(api):
     video = large_video()
     request = routes.new_video({**SMALL, **RETAKE, "reference_video": video_url(video)}, key=None)
-    answer = api.client().post("/v1/videos", content=request.content, headers=request.headers)
+    answer = api.client().post(
+        "/v1/videos", content=b"".join(request.content.chunks()), headers={"content-type": request.content.content_type}
+    )
     assert stored_sizes(api, answer.raise_for_status().json()["id"]) == [len(video)]
 
 
