@@ -71,7 +71,7 @@ VARIABLES = {
         "RAY_AUTH_MODE, RAY_AUTH_TOKEN": "[Protect a cluster](../operating/operations.md) that you start yourself.",
         "RAY_AUTH_SKIP_METRICS": "`1` lets Prometheus read [Ray's metrics](../operating/telemetry.md#metrics) without the token.",
         "RAY_EXPERIMENTAL_NOSET_CUDA_VISIBLE_DEVICES": "`1` beside `AIPROD_CARDS`, so that a replica can see its GPU.",
-        "RAY_TMPDIR": "The folder of Ray's sockets and logs.",
+        "RAY_TMPDIR": "The folder of [Ray's sockets and logs](../operating/operations.md#rays-files).",
         "RAY_worker_niceness": "The priority of replicas; `aiprod serve` sets 0 unless you set it.",
         "RAY_SERVE_GRPC_MAX_MESSAGE_SIZE": "The limit of [gRPC messages](grpc.md#operating-it).",
         "RAY_SERVE_HTTP_PROXY_CALLBACK_IMPORT_PATH": "Turns on [admission control](../operating/quotas.md#turning-it-on) for HTTP.",

@@ -7,6 +7,7 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any
 
 from prometheus_client.metrics_core import Metric as MetricFamily
@@ -32,6 +33,11 @@ from deployments.service.reports.live_graph import ABSENT, Graph, Observed, desc
 from deployments.storage.stores import Storage
 
 CALL_TIMEOUT_SECONDS = 1.5  # timeout for calls to dispatchers and ingresses
+RAY_FILES = ("sockets/raylet*", "sockets/plasma_store*", "logs")  # what a new worker needs in Ray's session folder
+RAY_FILES_REMOVED = (
+    "Ray's temporary files were removed while the server was running, so no stage can start; "
+    "restart the server, with RAY_TMPDIR set to a folder that nothing cleans"
+)
 
 
 @dataclass(frozen=True)
@@ -41,6 +47,10 @@ class HeadReport:
     survey: Survey = field(default_factory=Survey)  # the state of the applications, deployments and replicas
     weights: Mapping[str, Mapping[str, StageWeights]] = field(default_factory=dict)  # weight fingerprints, by family and stage
     is_draining: bool = False  # whether an operator has told the dispatchers to claim no more jobs
+
+
+def _find_ray_files(session: Path | None) -> list[Path]:
+    return [] if session is None else [path for pattern in RAY_FILES for path in session.glob(pattern)]
 
 
 class ClusterReport:
@@ -57,9 +67,10 @@ class ClusterReport:
         ingresses: PeerDeployment | None = None,
     ) -> None:
         # A CachedHeadQuery caches a query's result, and returns the cached result if the next query is not answered in time.
-        # Before the first answer, it returns `unknown`. The class works for any slow query, so the database's check uses it too.
+        # Before the first answer, it returns `unknown`. The class works for any slow query, so the check for lost files uses it too.
         self.head = CachedHeadQuery(self._ask_head, unknown=HeadReport())
-        self._database_error = CachedHeadQuery[str | None](self._ask_database, unknown=None)
+        self._failure = CachedHeadQuery[str | None](self._find_failure, unknown=None)
+        self._ray_files = _find_ray_files(cluster.session_folder())
         self._args = args
         self._loaded = loaded
         self._storage = storage
@@ -75,19 +86,19 @@ class ClusterReport:
         """
         return {**dict.fromkeys(self._loaded.names, ABSENT), **known.survey.applications}
 
-    async def check_database(self) -> dict[str, str]:
-        """Return the fields that replace those of `/readyz` if the database was removed or replaced."""
-        error = await self._database_error.get()
+    async def check_files(self) -> dict[str, str]:
+        """Return the fields that replace those of `/readyz` if the database or Ray's files were removed or replaced."""
+        error = await self._failure.get()
         return {} if error is None else {"status": "failed", "error": error}
 
-    def _ask_database(self) -> str | None:
+    def _find_failure(self) -> str | None:
         # An outage is no failure of this ingress: it ends by itself, and affects all ingresses alike.
         with suppress(DatabaseUnavailableError):
             try:
                 self._storage.database.check_identity()
             except DatabaseReplacedError as error:
                 return error.message
-        return None
+        return None if all(path.exists() for path in self._ray_files) else RAY_FILES_REMOVED
 
     async def graph(self) -> Graph:
         known, activities, flow = await asyncio.gather(

@@ -153,7 +153,7 @@ class Ingress(UnhealthyAfterShutdown):
         return health_of(self._report.states(known), degraded=known.survey.degraded)
 
     async def _health(self) -> dict[str, Any]:
-        return self._health_of(await self._head.get()) | await self._report.check_database()
+        return self._health_of(await self._head.get()) | await self._report.check_files()
 
     async def _readiness(self) -> dict[str, Any]:
         known = await self._head.get()
@@ -163,7 +163,7 @@ class Ingress(UnhealthyAfterShutdown):
             "this cluster is drained, and leaves all jobs to another; `aiprod drain --undo` reverses that": known.is_draining,
         }
         warning = "; ".join(text for text, holds in warnings.items() if holds)
-        health = self._health_of(known) | await self._report.check_database()
+        health = self._health_of(known) | await self._report.check_files()
         return {**health, "unplaced": dict(known.survey.unplaced), **({"warning": warning} if warning else {})}
 
 

@@ -4,6 +4,7 @@ They receive a `Cluster` as an argument, and use it to reach Serve.
 """
 
 from collections.abc import Iterable, Mapping
+from pathlib import Path
 
 import ray
 from ray.serve.handle import DeploymentHandle
@@ -20,7 +21,7 @@ from deployments.messages.weights import StageWeights, fetch_weights, publish_we
 class Cluster:
     """Represents this process's Ray cluster.
 
-    Every method except `peer` blocks until Ray's head node answers. So call these methods at startup or in a thread.
+    Every method except `peer` and `session_folder` blocks until Ray's head node answers. So call these methods at startup or in a thread.
     """
 
     def survey(self) -> Survey:
@@ -33,6 +34,13 @@ class Cluster:
 
     def set_draining(self, is_draining: bool) -> None:
         set_draining(is_draining)
+
+    def session_folder(self) -> Path | None:
+        """Return the folder of this node's sockets and logs, or None outside of Ray."""
+        if not ray.is_initialized():
+            return None
+        context = ray.get_runtime_context()
+        return Path(context.get_temp_dir(), context.get_session_name())
 
     def count_machines(self) -> int:
         """Count machines by their address. One machine can run several Ray nodes, one for each pool of its GPUs."""

@@ -91,6 +91,9 @@ class IdleCluster:
     def is_draining(self) -> bool:
         return False
 
+    def session_folder(self) -> Path | None:
+        return None
+
     def broadcast(self, method: str, *arguments: object) -> Any:
         async def results_async() -> list[Any]:
             return []
@@ -140,7 +143,7 @@ def make_api(
         return {"miniature": "RUNNING", "api": "RUNNING"}
 
     async def readiness() -> dict[str, Any]:
-        return {**health_of(await applications()), "unplaced": {}} | await report.check_database()
+        return {**health_of(await applications()), "unplaced": {}} | await report.check_files()
 
     loaded = LoadedFamilies(reader.families, reader.load_errors, default=args.families[0].name)
     asked: Any = cluster or IdleCluster(reader)

@@ -7,7 +7,6 @@ import errno
 import os
 import secrets
 import shlex
-import shutil
 import signal
 import socket
 import subprocess
@@ -25,6 +24,7 @@ from typing import IO, TYPE_CHECKING, Any
 import yaml
 
 from aiprod.cli.interrupts import interruptible
+from aiprod.cli.serving.ray_folder import ray_folder
 from aiprod.cli.serving.server_setup import ServerError as ServerError
 from aiprod.cli.serving.server_setup import child_environment
 from aiprod_client.async_client import DEPLOY_FAILED, RUNNING
@@ -93,8 +93,6 @@ WITHOUT_DASHBOARD = {
     "RAY_enable_metrics_collection": "0",
     "RAY_task_events_report_interval_ms": "0",
 }
-SHORT_TEMP = "/tmp"  # holds a link to the temporary folder if that folder's path is too long
-LONGEST_TEMP = 35  # characters; a longer path leaves too few for the names of Ray's sockets
 HOSTS = "name an address of this machine, or 0.0.0.0 for all"  # the hint in errors about --host
 ANSWER_SECONDS = 10.0  # time for the child process to report why the graph is not ready
 # The signals that stop the graph, in order, each with the seconds to wait after it. The first lets Serve drain its replicas.
@@ -148,7 +146,7 @@ def running_server(
     from deployments.storage.claims import claim_storage
 
     address = _resolve(host)
-    with tempfile.TemporaryDirectory() as folder, interruptible(), ExitStack() as cleanup:
+    with interruptible(), ExitStack() as cleanup:
         settings, families = _config_for(config, host=address, port=port, grpc_port=grpc_port, api_args=api_args)
         chosen = settings.proxies.http_options.port
         grpc = settings.proxies.grpc_options.port if settings.content.get("grpc_options") else None
@@ -164,7 +162,8 @@ def running_server(
         if grpc is not None:
             cleanup.enter_context(hold_port(grpc, host=address, option="--grpc-port"))
         cleanup.enter_context(_checking_memory(settings, families, warn))
-        temp = cleanup.enter_context(_private_temp())
+        private = cleanup.enter_context(ray_folder())
+        folder = cleanup.enter_context(tempfile.TemporaryDirectory(dir=private.path))
         needs_keys = _has_keys(args) or args.keys
         for family in families:
             family.pull()  # after all that can refuse the start; here it shows its progress, and has no limit of time
@@ -178,7 +177,7 @@ def running_server(
         environment = (
             _spinning(settings)
             | _cache_reserve(settings)
-            | temp
+            | {"RAY_TMPDIR": str(private.short_path)}
             | {PROGRESS_FILE_VARIABLE: str(progress), EVENTS_PIPE_VARIABLE: str(events)}
         )
         environment |= WITHOUT_PUBLIC_PORTS | {LISTEN_HOST_VARIABLE: address}
@@ -187,7 +186,7 @@ def running_server(
         if data is not None:
             environment["AIPROD_DATA"] = str(data)
         with nullcontext() if starting is None else starting(events):
-            process = _start(path, options, log=log, environment=environment)
+            process = _start(path, options, log=log, environment=environment, locks=private.locks)
             cleanup.callback(_stop, process)
             try:
                 seconds = _wait_until_ready(url, process=process, start_timeout=start_timeout, progress=progress)
@@ -342,53 +341,6 @@ def hold_port(port: int, *, host: str = LOOPBACK, option: str) -> Iterator[None]
         yield
 
 
-@contextmanager
-def _private_temp() -> Iterator[dict[str, str]]:
-    """Yield an environment that puts Ray's logs, sockets and spilled objects in a private folder, since Ray's own are open to all.
-
-    The folder is kept after a ServerError, for its logs.
-    """
-    parent = Path(os.environ.get("RAY_TMPDIR") or tempfile.gettempdir())
-    try:
-        parent.mkdir(parents=True, exist_ok=True)
-        private = Path(tempfile.mkdtemp(prefix="aiprod-", dir=parent)).absolute()
-    except OSError as error:
-        raise ServerError(
-            f"Ray cannot keep its files in {parent} ({error.strerror}); set RAY_TMPDIR to a folder that it can write"
-        ) from error
-    has_failed = False
-    try:
-        with _short_name(private) as name:
-            yield {"RAY_TMPDIR": name} | ({} if name == str(private) else {"TMPDIR": name})
-    except ServerError:
-        has_failed = any(private.iterdir())
-        raise
-    finally:
-        if not has_failed:
-            shutil.rmtree(private, ignore_errors=True)
-
-
-@contextmanager
-def _short_name(temp: Path) -> Iterator[str]:
-    """Yield a path to `temp` that is short enough for Ray's sockets, whose paths are limited to about 100 characters.
-
-    A batch system's TMPDIR is often longer. Ray then reaches it by a short link, so that large files still go where it says.
-    """
-    if len(os.fsencode(temp)) <= LONGEST_TEMP:
-        yield str(temp)
-        return
-    try:
-        folder = tempfile.TemporaryDirectory(prefix="aiprod-", dir=SHORT_TEMP)
-    except OSError as error:
-        reason = f"{temp.parent} is too long for Ray's sockets, and {SHORT_TEMP} cannot be used instead ({error.strerror})"
-        longest = LONGEST_TEMP - len(f"/{temp.name}")
-        raise ServerError(f"{reason}; set RAY_TMPDIR to a folder with at most {longest} characters") from error
-    with folder as name:
-        link = Path(name) / "t"
-        link.symlink_to(temp)
-        yield str(link)
-
-
 def private_cluster_environment() -> dict[str, str]:
     """Return the environment for a local Ray cluster that only its own processes can use.
 
@@ -398,7 +350,9 @@ def private_cluster_environment() -> dict[str, str]:
     return ENVIRONMENT | {TOKEN_VARIABLE: secrets.token_hex(32)} | chosen
 
 
-def _start(config: Path, options: list[str], *, log: IO[bytes] | None, environment: dict[str, str]) -> subprocess.Popen[bytes]:
+def _start(
+    config: Path, options: list[str], *, log: IO[bytes] | None, environment: dict[str, str], locks: Sequence[int]
+) -> subprocess.Popen[bytes]:
     return subprocess.Popen(
         [sys.executable, "-P", "-m", "deployments.local.cluster", config, *options],
         env=child_environment() | private_cluster_environment() | environment,
@@ -407,6 +361,7 @@ def _start(config: Path, options: list[str], *, log: IO[bytes] | None, environme
         stderr=log or sys.stderr.fileno(),
         # A session of its own: Ctrl-C reaches this process alone, which then stops the child in order.
         start_new_session=True,
+        pass_fds=locks,  # if this process is killed, the child still needs Ray's folder to stop
     )
 
 

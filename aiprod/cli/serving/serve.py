@@ -2,7 +2,7 @@
 
 import shlex
 from collections.abc import Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 from tempfile import NamedTemporaryFile, TemporaryDirectory
@@ -186,5 +186,6 @@ def _plan_config(
 
 
 def _remove_if_empty(path: Path) -> None:
-    if path.stat().st_size == 0:
-        path.unlink()
+    with suppress(FileNotFoundError):  # a cleaner of temporary files has removed it
+        if path.stat().st_size == 0:
+            path.unlink()

@@ -59,7 +59,7 @@ class Readiness(TypedDict):
     applications: Annotated[dict[str, str], Field(description="The status of each Ray Serve application, by name.")]
     unplaced: NotRequired[Annotated[dict[str, str], Field(description="The stages that no node can host, each with the reason.")]]
     warning: NotRequired[str]
-    error: NotRequired[Annotated[str, Field(description="Why the server has failed and accepts no jobs.")]]
+    error: NotRequired[Annotated[str, Field(description="Why the server has failed and needs a restart.")]]
 
 
 ANALYTICS = TypeAdapter(Analytics)

@@ -11,7 +11,6 @@ has given entirely to a multi-GPU replica.
 import math
 import os
 import re
-import tempfile
 import time
 from collections.abc import Sequence
 from contextlib import suppress
@@ -55,7 +54,8 @@ def _taken_gpu() -> tuple[str, BaseFileLock]:
         raise ConfigError(f"{GPUS_VARIABLE} does not go with placement_group_bundles; leave it out of the config")
     replica = serve.get_replica_context()
     deployment_name = quote(f"{replica.app_name}.{replica.deployment}", safe="")
-    folder = Path(tempfile.gettempdir(), f"aiprod-cards-{context.get_node_id()}", deployment_name)
+    # Not in the temporary folder: if a cleaner removed a lock file, a second replica would take that GPU.
+    folder = Path(context.get_temp_dir(), f"aiprod-cards-{context.get_node_id()}", deployment_name)
     return lock_gpu(named_gpus(), folder, timeout=GPU_WAIT_SECONDS)
 
 

@@ -41,6 +41,7 @@ def note(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setattr(sys, "executable", str(executable))
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
     monkeypatch.delenv("AIPROD_DATA", raising=False)
+    monkeypatch.delenv("RAY_TMPDIR", raising=False)
     monkeypatch.setenv("HOME", str(tmp_path))  # the folder of jobs is in it
     monkeypatch.setenv("STAND_IN_NOTE", str(tmp_path / "note"))
     return tmp_path / "note"
@@ -178,7 +179,7 @@ def test_a_graph_that_asks_for_too_much_says_so(monkeypatch: pytest.MonkeyPatch)
 def test_ray_reaches_a_long_temporary_folder_by_a_short_name(note: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The paths of its sockets would be too long."""
     (long := tmp_path / "slurm_jobdir" / ("1355700" * 9)).mkdir(parents=True)
-    monkeypatch.setattr("tempfile.tempdir", str(long))
+    monkeypatch.setenv("RAY_TMPDIR", str(long))
     with running_server(CONFIG, port=free_port()):
         name, reached = note.with_name("temp").read_text().splitlines()
         assert len(name) < 35 and Path(reached).parent == long.resolve()
@@ -261,7 +262,7 @@ def test_a_start_takes_as_long_as_it_makes_progress(tmp_path, monkeypatch):
     def applications(client, timeout):
         clock.now += 400
         if clock.now % 800:  # at every second look
-            os.utime(next(tmp_path.glob("*/progress")), (clock.now, clock.now))
+            os.utime(next(tmp_path.rglob("progress")), (clock.now, clock.now))
         return {"miniature": "RUNNING" if clock.now == 4000 else "DEPLOYING"}
 
     monkeypatch.setattr("aiprod.cli.serving.local_server.time", clock)
@@ -314,6 +315,13 @@ def test_other_users_cannot_enter_rays_folder_which_goes_with_the_server(note):
         folder = Path(note.with_name("temp").read_text().splitlines()[1])
         assert stat.S_IMODE(folder.stat().st_mode) == 0o700
     assert not folder.exists()
+
+
+def test_a_running_server_has_no_file_in_the_temporary_folder(tmp_path, monkeypatch):
+    (temp := tmp_path / "cleaned").mkdir()
+    monkeypatch.setattr("tempfile.tempdir", str(temp))
+    with running_server(CONFIG, port=free_port()):
+        assert not list(temp.iterdir())
 
 
 def test_a_folder_for_ray_is_created_or_refused_by_its_variable(note, tmp_path, monkeypatch):
