@@ -26,7 +26,7 @@ import yaml
 from aiprod.cli.interrupts import interruptible
 from aiprod.cli.serving.ray_folder import ray_folder
 from aiprod.cli.serving.server_setup import ServerError as ServerError
-from aiprod.cli.serving.server_setup import child_environment
+from aiprod.cli.serving.server_setup import child_environment, raise_open_files_limit
 from aiprod_client.async_client import DEPLOY_FAILED, RUNNING
 from aiprod_client.client import Client
 from deployments.addresses import LOOPBACK as LOOPBACK
@@ -136,8 +136,8 @@ def running_server(
     It listens on `host`; one that other machines reach needs API keys. `port` replaces the config's; gRPC then listens on `grpc_port`
     or on a free port, since Serve would share a port with another graph. `data` is the folder of jobs and videos if the config names none
     (None: $AIPROD_DATA, or the user's own). `api_args` replace those of the config's API. `warn` is called from a thread, during the
-    start or after it, where a family's default video does not fit on the GPUs. `starting` surrounds the start of the graph,
-    which begins when all weights are here; it gets the pipe of the server's events.
+    start or after it, where a family's default video does not fit on the GPUs, and for a low limit on open files.
+    `starting` surrounds the start of the graph, which begins when all weights are here; it gets the pipe of the server's events.
 
     Raises ServerError when the graph does not get ready, ConfigError when the config is wrong or another server has its data.
     SIGTERM ends the block as Ctrl-C does.
@@ -146,6 +146,8 @@ def running_server(
     from deployments.storage.claims import claim_storage
 
     address = _resolve(host)
+    if (low_limit := raise_open_files_limit()) and warn is not None:
+        warn(low_limit)
     with interruptible(), ExitStack() as cleanup:
         settings, families = _config_for(config, host=address, port=port, grpc_port=grpc_port, api_args=api_args)
         chosen = settings.proxies.http_options.port

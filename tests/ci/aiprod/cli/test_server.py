@@ -1,6 +1,7 @@
 """starting and stopping the graph, with a stand-in for the process that runs Ray"""
 
 import os
+import resource
 import signal
 import socket
 import stat
@@ -322,6 +323,17 @@ def test_a_running_server_has_no_file_in_the_temporary_folder(tmp_path, monkeypa
     monkeypatch.setattr("tempfile.tempdir", str(temp))
     with running_server(CONFIG, port=free_port()):
         assert not list(temp.iterdir())
+
+
+@pytest.mark.parametrize(("hard", "raised", "warns"), [(256, 256, True), (65536, 65536, False), (2**30, 2**20, False)])
+def test_the_limit_on_open_files_is_raised_and_a_low_one_is_named(hard, raised, warns, monkeypatch):
+    limits = [(128, hard)]  # a stand-in, since this process could not raise its hard limit again
+    monkeypatch.setattr(resource, "getrlimit", lambda _: limits[-1])
+    monkeypatch.setattr(resource, "setrlimit", lambda _, new: limits.append(new))
+    said = []
+    start(warn=said.append)
+    assert limits[-1] == (raised, hard)
+    assert any("the limit on open files is 256" in line for line in said) is warns
 
 
 def test_a_folder_for_ray_is_created_or_refused_by_its_variable(note, tmp_path, monkeypatch):
