@@ -1,6 +1,7 @@
 """Divide a machine's CPU cores among the stages that are working, by setting PyTorch's number of threads.
 
 A stage that works alone uses all cores. While two stages work, each uses half of the cores, and so on.
+Cores that other programs keep busy are left out: while one thread waits for its core, the stage's other threads spin.
 
 The stages find out how many are working through a lock file, which has one byte for each core. A working stage
 locks one byte, and counts the bytes that other stages have locked. That takes microseconds. If a process dies,
@@ -17,6 +18,7 @@ from typing import Literal
 import torch
 
 from aiprod_components.devices.cores import usable_cores
+from deployments.replica.execution.other_programs import OtherPrograms
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)
@@ -44,6 +46,8 @@ class CpuThreads:
         self._cores = 0  # the number of cores to divide among the stages, or 0 if the thread count is fixed
         self._file: int | None = None  # descriptor of the lock file, while this stage works
         self._has_byte = False  # whether this process has locked a byte of that file
+        self._programs: OtherPrograms | None = None
+        self._stage_threads = 0  # the threads of the other working stages
 
     def apply_wanted(self) -> None:
         """Apply `wanted` if it has changed."""
@@ -55,10 +59,13 @@ class CpuThreads:
         """Use this many threads from now on. With `auto`, divide the cores among the working stages."""
         self.release()
         self._cores = usable_cores() if threads == "auto" and hasattr(os, "lockf") else 0  # Windows has no `lockf`
+        # Under a CPU quota the machine's load says little: the kernel takes the quota's time from the other programs.
+        has_whole_cores = hasattr(os, "sched_getaffinity") and self._cores == len(os.sched_getaffinity(0))
+        self._programs = OtherPrograms() if has_whole_cores else None
         self._set(usable_cores() if threads == "auto" else threads)
 
     def adjust(self) -> None:
-        """Mark this stage as working, and set its thread count to cores / working stages. `release` removes the mark."""
+        """Mark this stage as working, and set its thread count to free cores / working stages. `release` removes the mark."""
         if not self._cores:
             return
         try:
@@ -73,10 +80,17 @@ class CpuThreads:
         if not self._has_byte:  # lock the first free byte
             self._has_byte = any(_is_free(file, offset, os.F_TLOCK) for offset in offsets)
         others = sum(not _is_free(file, offset, os.F_TEST) for offset in offsets)  # the other working stages
-        self._set(max(self._cores // (others + 1), 1))
+        free_cores = self._cores
+        if self._programs is not None:
+            self._programs.work(stage_threads=self._stage_threads)
+            free_cores -= self._programs.cores
+        self._set(max(free_cores // (others + 1), 1))
+        self._stage_threads = others * self.threads
 
     def release(self) -> None:
         """Leave the cores to the other stages."""
+        if self._programs is not None:
+            self._programs.rest(stage_threads=self._stage_threads)
         if self._file is not None:
             os.close(self._file)
         self._file = None

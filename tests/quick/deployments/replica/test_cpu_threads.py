@@ -4,6 +4,8 @@ import multiprocessing
 import os
 import sys
 import tempfile
+from functools import partial
+from types import SimpleNamespace
 
 import pytest
 import torch
@@ -12,6 +14,7 @@ from pydantic import ValidationError
 from deployments.config.settings import StageConfig
 from deployments.config.view import ServeConfig
 from deployments.config.waiting_threads import spin_wait_environment
+from deployments.replica.execution import other_programs
 from deployments.replica.execution.cpu_threads import CpuThreads, yield_to_later_stages
 from deployments.replica.execution.stage_thread import StageThread
 from deployments.replica.execution.task import Task
@@ -27,6 +30,7 @@ def _machine_of_four_cores(tmp_path, monkeypatch):
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     monkeypatch.setattr(os, "sched_getaffinity", lambda _: {0, 1, 2, 3}, raising=False)
     monkeypatch.setattr("aiprod_components.devices.cores.CGROUPS", tmp_path)
+    monkeypatch.setattr(other_programs, "CPU_TIMES", tmp_path / "stat")
     with torch_threads(torch.get_num_threads()):
         yield
 
@@ -98,6 +102,46 @@ def test_an_idle_stage_leaves_its_cores_to_the_others(start_other):
     other.join()
     share.release()
     assert (beside, start_other()[1]) == (2, 4)
+
+
+@pytest.fixture
+def second(monkeypatch):
+    """Give a stand-in for the kernel's clocks: a function that lets a second pass, in which this process and others use so many cores."""
+    clock = SimpleNamespace(now=0.0, own=0.0, others=0.0)
+
+    def pass_second(*, own=0.0, others=0.0):
+        clock.now += 1
+        clock.own += own
+        clock.others += others
+        ticks = os.sysconf("SC_CLK_TCK")
+        rows = {"cpu0": clock.own, "cpu3": clock.others, "cpu7": clock.now}  # the last is not one of this process's cores
+        other_programs.CPU_TIMES.write_text("".join(f"{name} {round(used * ticks)} 0 0 99 0\n" for name, used in rows.items()))
+
+    monkeypatch.setattr(other_programs, "time", SimpleNamespace(monotonic=lambda: clock.now, process_time=lambda: clock.own))
+    pass_second()
+    return pass_second
+
+
+def test_a_stage_leaves_out_the_cores_of_other_programs_while_they_are_busy(second):
+    loads = [(3.7, 0.3), (3, 1), (1, 3), (1, 0)]
+    assert threads_during(*(partial(second, own=own, others=others) for own, others in loads)) == [4, 4, 3, 1, 4]
+
+
+def test_another_stage_does_not_count_as_a_program_too(second, start_other):
+    assert threads_during(start_other, partial(second, own=2, others=2)) == [4, 2, 2]
+
+
+@pytest.mark.parametrize(("during", "between", "threads"), [(2, 2, 2), (2, 0, 4), (0, 4, 4)])
+def test_a_call_begins_with_the_cores_that_the_last_one_had_unless_the_machine_is_idle_again(during, between, threads, second):
+    share = CpuThreads()
+    share.choose("auto")
+    share.adjust()
+    second(own=4 - during, others=during)
+    share.release()
+    second(others=between)
+    share.adjust()
+    assert share.threads == threads
+    share.release()
 
 
 def test_a_number_of_threads_stays(start_other):
