@@ -1,12 +1,10 @@
 """Validate a command's output path, derive the format from it, and write the finished video."""
 
-import io
 import os
 import re
 import sys
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
-from itertools import pairwise
 from pathlib import Path
 
 from aiprod.cli.groups import ARGUMENTS
@@ -34,7 +32,6 @@ IMAGE_FORMATS = ("png", "jpeg", "webp")  # the output formats that are still ima
 # Without an output path, the file is named after the prompt. These are the limits of that name, in words and characters.
 MAX_WORDS = 8
 MAX_NAME_LENGTH = 60
-GIF_MAX_RATE = 50  # max frames per second of a GIF; browsers show a frame that is shorter than 20 ms for 100 ms
 # An output must not overwrite an input file. So every argument of a command is treated as a possible input path, except
 # for these parameters, which hold an output path, plain text or a video's id.
 NOT_INPUTS = {"output", "out", "save", "prompt", "prompts", "negative_prompt", "video", "user", "metadata"}
@@ -98,7 +95,9 @@ def write_output(data: bytes, path: Path) -> int:
         write_stdout([data])
         return len(data)
     if path.suffix.lower() == GIF and not data.startswith(b"GIF"):
-        data = _as_gif(data)
+        from aiprod.cli.videos.gifs import as_gif  # imports PyAV and NumPy, which other outputs do not need
+
+        data = as_gif(data)
     user_files.write_file(path, data)
     mark_as_generated(path)
     return len(data)
@@ -112,26 +111,6 @@ def write_stdout(pieces: Iterable[bytes]) -> None:
             sys.stdout.buffer.flush()
     except BrokenPipeError:  # what is still buffered must not fail again at the exit
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-
-
-def _as_gif(video: bytes) -> bytes:
-    import av
-
-    with av.open(io.BytesIO(video), "r") as container:
-        stream = container.streams.video[0]
-        rate = float(stream.average_rate or 25)
-        frames = [frame.to_image() for frame in container.decode(stream)]
-    if rate > GIF_MAX_RATE:
-        count = max(round(len(frames) * GIF_MAX_RATE / rate), 1)
-        frames = [frames[number * len(frames) // count] for number in range(count)]
-        rate = GIF_MAX_RATE
-    # A GIF counts hundredths of a second: each frame ends at the nearest one, so that the whole lasts as long as the video.
-    ends = [round(100 * number / rate) for number in range(len(frames) + 1)]
-    file = io.BytesIO()
-    first, *others = [frame.quantize(256) for frame in frames]
-    durations = [10 * (end - begin) for begin, end in pairwise(ends)]
-    first.save(file, "GIF", save_all=True, append_images=others, duration=durations, loop=0, optimize=False)
-    return file.getvalue()
 
 
 def with_format_of_path(settings: VideoSettings, output: Path) -> VideoSettings:
