@@ -33,6 +33,7 @@ EXCEPTIONS = {
     "aiprod/cli/gpu_check/vae_checks.py": "a temporary folder",
     "aiprod/kubernetes/overlay/config_check.py": "a temporary folder",
     "aiprod/cli/serving/local_server.py": "a temporary folder",
+    "aiprod/cli/serving/ray_folder.py": "Ray's folders, which it has marked as its own",
 }
 
 
