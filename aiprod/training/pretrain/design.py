@@ -14,6 +14,7 @@ from aiprod_components.models.configs import BackboneConfig, UpsamplerConfig, Vi
 
 HEAD_WIDTH_MULTIPLE = 8  # which attention kernels need
 OPEN_GATE = 0.3
+RESTORER_WIDTH = 32
 BLOCKS_PER_SCALE = 4  # with open gates, so many blocks need no scaling of their input
 VIDEO_FIELDS = {"pooled_text", "absolute_positions", "image_layers"}
 
@@ -40,9 +41,7 @@ class Design(Strict):
     @model_validator(mode="after")
     def _has_a_vae_that_learns(self) -> Self:
         if not self.restorer and not self.vae_networks:
-            raise ValueError(
-                "without design.restorer and design.vae_networks, the VAE has no layers to train; set either to true"
-            )
+            raise ValueError("without design.restorer and design.vae_networks, the VAE has no layers to train; set either to true")
         return self
 
     @staticmethod
@@ -75,7 +74,7 @@ class Design(Strict):
 
     def vae(self, config: VideoVAEConfig) -> VideoVAEConfig:
         """Return a VAE's config with this design applied."""
-        restorer_width = config.latent_channels // 2 if self.restorer else 0
+        restorer_width = RESTORER_WIDTH if self.restorer else 0
         return replace(config, pixel_filter=self.pixel_filter, restorer_width=restorer_width, networks=self.vae_networks)
 
     def upsampler(self, config: UpsamplerConfig, vae: VideoVAEConfig) -> UpsamplerConfig:

@@ -7,7 +7,8 @@ import pytest
 import torch
 import torch.nn.functional as F
 
-from aiprod.training.estimate.steps import forward_flops
+from aiprod.training.estimate.networks import upsampler_layers, vae_layers
+from aiprod.training.estimate.steps import forward_flops, latent_grid_of
 from aiprod.training.objectives.backbones import make_tokens
 from aiprod.training.objectives.prompts import CaptionNoise, context_of
 from aiprod.training.pretrain.design import Design
@@ -116,6 +117,21 @@ def test_a_width_that_the_heads_cannot_divide_is_refused():
 def test_the_design_adds_at_most_a_twentieth_to_a_pass(name):
     recipe = new_recipe(name)
     assert 1 < forward_flops(recipe, is_half=True) / forward_flops(released(recipe), is_half=True) < 1.05
+
+
+@pytest.mark.parametrize("name", ["small", "specified"])
+def test_the_design_adds_at_most_a_twentieth_to_a_video(name):
+    def flops(recipe):
+        size, video = recipe.preset, recipe.video
+        stage_1 = 2 * size.model.num_inference_steps * forward_flops(recipe, is_half=True)
+        stage_2 = (len(size.model.refinement_sigmas) - 1) * forward_flops(recipe, is_half=False)
+        upsampler = upsampler_layers(size.upsampler, latent_grid_of(recipe, is_half=True), number=4)
+        _, decoder = vae_layers(size.vae, (video.num_frames, video.height, video.width), number=4)
+        return stage_1 + upsampler.flops + stage_2 + decoder.flops
+
+    recipe = new_recipe(name)
+    format_6 = Design(skip=1.0, cross_gate=True, scaled_input=True, pixel_filter=True)
+    assert 1 < flops(recipe) / flops(recipe.model_copy(update={"design": format_6})) < 1.05
 
 
 @pytest.mark.parametrize("name", SIZES)
