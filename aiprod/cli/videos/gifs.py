@@ -11,6 +11,7 @@ from PIL import Image
 
 MAX_RATE = 50  # frames per second; browsers show a frame that is shorter than 20 ms for 100 ms
 SAMPLE_PIXELS = 8000  # a palette is chosen from about so many pixels, since median cut takes a second for a whole frame
+SAMPLE_COLOURS = 244  # of a palette's 256; the others are for small things that the sample misses
 KMEANS_CHANGES = 2000  # k-means refines the palette until fewer pixels change their colour; this regains what the sample loses
 MAX_EXACT_COLOURS = 50_000  # a frame with more colours is mapped to its palette coarsely, which is faster and there loses little
 COLOURS_AT_ONCE = 1024  # whose distances to the palette fit into the CPU's cache
@@ -39,8 +40,8 @@ def _quantize(frame: Image.Image) -> Image.Image:
     """Reduce a frame to 256 colours. Pillow's default method, an octree, loses up to 3 dB on photos and more on dark scenes."""
     stride = max(round(math.sqrt(frame.width * frame.height / SAMPLE_PIXELS)), 1)
     sample = frame.resize((math.ceil(frame.width / stride), math.ceil(frame.height / stride)), Image.Resampling.NEAREST)
-    chosen = sample.quantize(256, Image.Quantize.MEDIANCUT, kmeans=KMEANS_CHANGES)
-    palette = chosen.getpalette() or []
+    chosen = sample.quantize(SAMPLE_COLOURS, Image.Quantize.MEDIANCUT, kmeans=KMEANS_CHANGES)
+    palette = _with_rare_colours(chosen.getpalette() or [], frame)
     counted = frame.getcolors(MAX_EXACT_COLOURS)
     if counted is None:
         # Pillow rounds each channel down to a multiple of 4 before it looks for the nearest colour. A lowered palette offsets that.
@@ -50,6 +51,19 @@ def _quantize(frame: Image.Image) -> Image.Image:
         indexed = _map_exactly(frame, np.array([colour for _, colour in counted], np.uint8), palette)
     indexed.putpalette(palette)
     return indexed
+
+
+def _with_rare_colours(palette: list[int], frame: Image.Image) -> list[int]:
+    """Fill a palette with the colours that it lacks most, such as that of a thin line. The candidates come from every pixel."""
+    entries = np.reshape(palette, (-1, 3))
+    candidates = np.reshape(frame.quantize(256, Image.Quantize.FASTOCTREE).getpalette() or [], (-1, 3))
+    distances = np.square(candidates[:, None] - entries).sum(axis=2).min(axis=1)
+    added = list[int]()
+    for _ in range(256 - len(entries)):
+        farthest = candidates[distances.argmax()]
+        added += farthest.tolist()
+        distances = np.minimum(distances, np.square(candidates - farthest).sum(axis=1))
+    return palette + added
 
 
 def _map_exactly(frame: Image.Image, colours: NDArray[np.uint8], palette: list[int]) -> Image.Image:

@@ -28,3 +28,11 @@ def test_a_gif_loses_at_most_half_a_decibel_to_median_cut(brightest, tmp_path):
     write_output(video, tmp_path / "clouds.gif")
     with Image.open(tmp_path / "clouds.gif") as gif:
         assert psnr(gif, frame) >= psnr(frame.quantize(256, Image.Quantize.MEDIANCUT), frame) - 0.5
+
+
+def test_a_gif_keeps_a_thin_line_between_the_rows_of_its_sample(tmp_path):
+    pixels = torch.full((1, 2, 704, 1280, 3), 255, dtype=torch.uint8)
+    pixels[:, :, 98:102] = 0
+    write_output(encode_mp4(Frames(pixels, 16.0)), tmp_path / "line.gif")
+    with Image.open(tmp_path / "line.gif") as gif:
+        assert gif.convert("L").getpixel((640, 100)) < 20
