@@ -18,9 +18,10 @@ from aiprod.cli.serving.server_setup import ServerError
 IN_HOME = ".aiprod"  # not below ~/.local/state, whose path is too long for Ray's sockets
 MIN_FREE_BYTES = 1_000_000_000  # a home with less space is not used, so that a server can start when the data's disk is full
 PREFIX = "aiprod-"  # of our folders among those of other programs
-HOST_FILE = "aiprod-host"  # marks a folder as ours, and names the machine whose locks show whether it is in use
+HOST_FILE = "aiprod-host"  # marks a folder as ours; see `_marker_text`
 SHORT_TEMP = Path("/tmp")  # holds a link to the folder if the folder's path is too long
 MAX_PATH_LENGTH = 35  # a longer path leaves too few characters for the names of Ray's sockets
+UNQUOTED = frozenset("'\\")  # Ray does not quote these in its workers' command line, and a user's name may have them
 
 
 @dataclass(frozen=True)
@@ -79,8 +80,13 @@ def _make_locked_folder(parent: Path, prefix: str) -> tuple[Path, int]:
     lock = os.open(path, os.O_RDONLY)
     with suppress(OSError):  # without a lock or on a full disk the folder gets no marker, so no other start removes it
         fcntl.flock(lock, fcntl.LOCK_EX)
-        (path / HOST_FILE).write_text(socket.gethostname(), encoding="utf-8")
+        (path / HOST_FILE).write_text(_marker_text(path), encoding="utf-8")
     return path, lock
+
+
+def _marker_text(folder: Path) -> str:
+    """Name the machine whose locks show whether a folder is in use, and the folder: one that the user has renamed or copied is theirs."""
+    return f"{socket.gethostname()} {folder.name}"
 
 
 def _remove_if_abandoned(folder: Path) -> None:
@@ -88,21 +94,22 @@ def _remove_if_abandoned(folder: Path) -> None:
     with suppress(OSError, ValueError), ExitStack() as held:
         lock = os.open(folder, os.O_RDONLY | os.O_NOFOLLOW)
         held.callback(os.close, lock)
-        if os.fstat(lock).st_uid == os.geteuid() and (folder / HOST_FILE).read_text(encoding="utf-8") == socket.gethostname():
+        if os.fstat(lock).st_uid == os.geteuid() and (folder / HOST_FILE).read_text(encoding="utf-8") == _marker_text(folder):
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
             shutil.rmtree(folder)
 
 
 @contextmanager
 def _with_short_path(path: Path, lock: int) -> Iterator[RayFolder]:
-    """Add a short link to a folder whose path is too long for Ray's sockets. Large files still go into the folder itself."""
-    if len(os.fsencode(path)) <= MAX_PATH_LENGTH:
+    """Add a short link to a folder whose path is too long for Ray's sockets, or has `UNQUOTED`. Large files still go into the folder."""
+    if len(os.fsencode(path)) <= MAX_PATH_LENGTH and UNQUOTED.isdisjoint(str(path)):
         yield RayFolder(path, path, (lock,))
         return
     try:
         short, short_lock = _make_locked_folder(SHORT_TEMP, PREFIX)
     except OSError as error:
-        reason = f"{path.parent} is too long for Ray's sockets, and {SHORT_TEMP} cannot be used instead ({error.strerror})"
+        problem = "is too long for Ray's sockets" if UNQUOTED.isdisjoint(str(path)) else "has a quote or a backslash, which Ray misreads"
+        reason = f"{path.parent} {problem}, and {SHORT_TEMP} cannot be used instead ({error.strerror})"
         longest = MAX_PATH_LENGTH - len(f"/{PREFIX}12345678")
         raise ServerError(f"{reason}; set RAY_TMPDIR to a folder with at most {longest} characters") from error
     try:

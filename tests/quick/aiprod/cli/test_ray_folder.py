@@ -1,7 +1,9 @@
 """Test where a local cluster keeps Ray's files, who removes them, and what `/readyz` says when they are gone."""
 
 import os
+import shlex
 import shutil
+import subprocess
 from contextlib import suppress
 from pathlib import Path
 from types import SimpleNamespace
@@ -39,11 +41,17 @@ def abandoned() -> Path:
 def test_a_start_removes_abandoned_folders_and_no_others(home):
     with ray_folder() as running:
         of_another_machine = abandoned()
-        (of_another_machine / HOST_FILE).write_text("elsewhere")
+        (of_another_machine / HOST_FILE).write_text(f"elsewhere {of_another_machine.name}")
         (foreign := home / ".aiprod/notes").mkdir()
         abandoned()
         with ray_folder() as second:
             assert set((home / ".aiprod").iterdir()) == {running.path, second.path, of_another_machine, foreign}
+
+
+def test_logs_that_the_user_has_saved_under_another_name_stay(home):
+    saved = abandoned().rename(home / ".aiprod/crash-of-monday")
+    with ray_folder():
+        assert (saved / "ray").exists()
 
 
 def test_a_folder_stays_while_a_child_holds_its_lock():
@@ -66,6 +74,16 @@ def test_the_temporary_folder_stands_in_for_an_unfit_home(trouble, home, tmp_pat
         monkeypatch.setattr(sqlite_engine, "file_system", lambda _: "nfs4")
     with ray_folder() as folder:
         assert folder.path.parent == tmp_path / "temp"
+
+
+@pytest.mark.parametrize("user", ["o'brien", "DOMAIN\\alice", "mary ann"])
+def test_the_path_survives_the_command_line_of_rays_workers(user, home, monkeypatch):
+    """Ray quotes that command line by the rules of Windows, and its raylet splits it by those of POSIX."""
+    (home / user).mkdir()
+    monkeypatch.setenv("HOME", str(home / user))
+    monkeypatch.setattr(module, "MAX_PATH_LENGTH", 1000)
+    with ray_folder() as folder:
+        assert shlex.split(subprocess.list2cmdline([folder.short_path])) == [str(folder.short_path)]
 
 
 @pytest.mark.parametrize("removed", [None, "sockets/raylet", "sockets/plasma_store"])
