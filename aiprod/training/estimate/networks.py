@@ -150,8 +150,8 @@ def _vae_networks(config: VideoVAEConfig, clip: Grid, *, number: int) -> tuple[L
 def _restorer(width: int, *, time: int, cells: int, number: int) -> LayerCost:
     values_per_cell = 3 * time * CELL_SIDE**2
     size = width * cells
-    block = _matmul_cost(19 * width**2, positions=cells, activations=(4 * number + 2 * FLOAT32_BYTES) * size)
-    block += LayerCost(num_layers=3, largest_activation=2 * FLOAT32_BYTES * size)
+    block = _matmul_cost(19 * width**2, positions=cells, activations=6 * (number + FLOAT32_BYTES) * size)
+    block += LayerCost(num_layers=3, largest_activation=FLOAT32_BYTES * size)
     ends = _matmul_cost(
         (2 * values_per_cell + 9 * width) * width, positions=cells, activations=number * (values_per_cell * cells + 2 * size)
     )

@@ -166,6 +166,6 @@ def test_the_plan_times_the_users_clips_once(tmp_path, monkeypatch):
     recipe = new_recipe("tiny", data=str(write_footage(tmp_path / "clips")), size=SIZE, card="h100", threads=1)
     footage = check_footage(recipe, Watching())
     first = estimate_needs(recipe, footage, choose_target(recipe))
-    assert first.time_of("vae").host == pytest.approx(3 * 60, rel=0.15)  # three clips; their mean length is rounded
+    assert first.time_of("vae").host == pytest.approx(60, rel=0.15)  # the three clips together; their mean length is rounded
     shutil.rmtree(tmp_path / "clips")
     assert estimate_needs(recipe, footage, choose_target(recipe)).seconds == first.seconds

@@ -170,7 +170,7 @@ def test_a_missing_estimator_is_refused_before_any_part_is_trained(footage, t5, 
 def test_the_design_of_a_begun_run_or_of_its_first_weights_cannot_change(made, footage, tmp_path):
     with pytest.raises(InvalidRequestError, match="was begun with design"):
         plan(made.run, {"design": {"skip": 0.9}}, folder=None)
-    user_settings = {"new_model": "tiny", "output": str(tmp_path / "model"), "weights": str(made.model), "design": {"pixel_filter": False}}
+    user_settings = {"new_model": "tiny", "output": str(tmp_path / "model"), "weights": str(made.model), "design": {"open_gates": False}}
     with pytest.raises(InvalidRequestError, match="leave design out"):
         plan(footage, user_settings, folder=tmp_path / "run")
 
