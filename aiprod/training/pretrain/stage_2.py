@@ -18,6 +18,7 @@ COMPARISON_FILE = "schedules.json"  # in the folder of the refiner's round
 BICUBIC: Schedule = ()
 # A step from this level leaves the upsampler's latents as they are, and still sets given frames at full resolution.
 UPSAMPLER_ALONE: Schedule = (0.001, 0.0)
+MIN_SSIM_GAIN = 0.01  # an upsampler that gained 0.003 on film was worse by DINOv2's features
 MIN_REFINER_STEPS = 10  # a trial with fewer steps keeps the recipe's schedule, since it is there to show that all stages run
 
 
@@ -36,8 +37,11 @@ class Candidate(Strict):
         steps = len(self.sigmas) - 1
         return f"the refiner, {steps} {'step' if steps == 1 else 'steps'} from noise level {self.sigmas[0]:g}"
 
-    def is_no_worse_than(self, other: Self) -> bool:
-        return self.psnr >= other.psnr and self.ssim >= other.ssim and (self.lpips or 0) <= (other.lpips or 0)
+    def may_replace(self, other: Self) -> bool:
+        """Return whether no metric is worse than the other's. Without LPIPS, SSIM must be clearly better."""
+        if self.lpips is None or other.lpips is None:
+            return self.psnr >= other.psnr and self.ssim >= other.ssim + MIN_SSIM_GAIN
+        return self.psnr >= other.psnr and self.ssim >= other.ssim and self.lpips <= other.lpips
 
 
 class Comparison(Strict):
@@ -48,8 +52,8 @@ class Comparison(Strict):
 
     @property
     def winner(self) -> Candidate:
-        """The best candidate by LPIPS, or else by SSIM, of those that no metric rates below the first. A tie goes to the cheaper."""
-        harmless = (each for each in self.candidates if each.is_no_worse_than(self.candidates[0]))
+        """The best candidate by LPIPS, or else by SSIM, of those that may replace the first. A tie goes to the cheaper."""
+        harmless = (each for each in self.candidates if each.may_replace(self.candidates[0]))
         return min(harmless, key=lambda each: -each.ssim if each.lpips is None else each.lpips, default=self.candidates[0])
 
     def describe(self) -> str:
@@ -57,7 +61,7 @@ class Comparison(Strict):
         winner = self.winner
         metrics, decisive = ("PSNR or SSIM", "SSIM") if winner.lpips is None else ("PSNR, SSIM or LPIPS", "LPIPS")
         reason = (
-            f"every other candidate is worse in {metrics}, or no better"
+            f"every other candidate is worse in {metrics}, or hardly better"
             if winner.sigmas == BICUBIC
             else f"it has the best {decisive} of the candidates that are not worse than bicubic enlargement in {metrics}"
         )

@@ -23,6 +23,8 @@ def test_shorter_schedules_begin_at_the_level_that_the_refiner_has_learnt(sigmas
         pytest.param([(24, 0.7, None), (26, 0.75, None), (25, 0.8, None)], 2, id="the best SSIM"),
         pytest.param([(24, 0.7, None), (23, 0.8, None), (25, 0.6, None)], 0, id="each is worse in one metric"),
         pytest.param([(24, 0.7, None), (25, 0.8, None), (25, 0.8, None)], 1, id="the cheaper of equals"),
+        pytest.param([(24, 0.7, None), (24.1, 0.703, None), (23, 0.6, None)], 0, id="a slight gain in SSIM proves nothing"),
+        pytest.param([(24, 0.7, 0.3), (24.1, 0.703, 0.2), (23, 0.6, 0.4)], 1, id="unless LPIPS agrees"),
         pytest.param([(24, 0.7, 0.3), (25, 0.75, 0.1), (25, 0.8, 0.2)], 1, id="the best LPIPS"),
         pytest.param([(24, 0.7, 0.3), (25, 0.8, 0.4), (25, 0.6, 0.1)], 0, id="LPIPS excuses no loss"),
     ],
