@@ -16,6 +16,7 @@ from sqlalchemy import ColumnElement, Connection, Table, and_, case, delete, fun
 
 from deployments.jobs.db.clock import Clock
 from deployments.jobs.db.database import Database, Upsert
+from deployments.jobs.db.index_hints import Unindexed
 from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, Job, StepReceipt
 from deployments.jobs.tables import as_storable, ended_findings, ended_jobs, ended_metadata, ended_steps
 from deployments.scheduling.job_priority import JobClass
@@ -282,7 +283,7 @@ def _waits_at_stages(connection: Connection, steps: ColumnElement[bool]) -> dict
     # Steps can wait side by side, but a job waits no longer than it lasts.
     lasted = ended_jobs.c.total_seconds - ended_jobs.c.wait_seconds
     seconds = case((waits < lasted, waits), else_=lasted).label("seconds")
-    by_job = select(ended_jobs.c.family, seconds).where(steps).group_by(ended_jobs.c.id).subquery()
+    by_job = select(ended_jobs.c.family, seconds).where(steps).group_by(Unindexed(ended_jobs.c.id)).subquery()
     return _spreads(connection, (by_job.c.family,), by_job.c.seconds, true())
 
 

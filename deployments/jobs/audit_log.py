@@ -12,11 +12,11 @@ from sqlalchemy import delete, insert, select, update
 
 from deployments.jobs.db.clock import Clock
 from deployments.jobs.db.database import Database
-from deployments.jobs.pages import read_page
-from deployments.jobs.tables import api_keys, operator_acts
+from deployments.jobs.db.index_hints import Unindexed
+from deployments.jobs.pages import has_id_prefix, read_page
+from deployments.jobs.tables import api_keys, is_changing_act, operator_acts
 
 Action = Literal["list", "show", "cancel", "retry", "pause", "resume", "drain", "undrain", "erase"]
-READ_ACTIONS = ("list", "show")  # the actions that change nothing
 
 
 @dataclass(frozen=True)
@@ -68,11 +68,17 @@ class AuditLog:
             before = connection.scalars(select(operator_acts.c.changed).where(this)).one()
             connection.execute(update(operator_acts).where(this).values(changed=[*before, *ids]))
 
-    def page(self, after: str | None, limit: int, action: Action | None, reads: bool = True) -> tuple[list[AuditEntry], bool]:
+    def page(
+        self, after: str | None, limit: int, action: Action | None, reads: bool = True, id_prefix: str | None = None
+    ) -> tuple[list[AuditEntry], bool]:
         """Return a page of acts, the newest first, and whether there are more."""
-        wanted = SELECT_ENTRIES if action is None else SELECT_ENTRIES.where(operator_acts.c.action == action)
+        wanted = SELECT_ENTRIES
+        if action is not None:
+            wanted = wanted.where((operator_acts.c.action if id_prefix is None else Unindexed(operator_acts.c.action)) == action)
         if not reads:
-            wanted = wanted.where(operator_acts.c.action.not_in(READ_ACTIONS))
+            wanted = wanted.where(is_changing_act)
+        if id_prefix is not None:
+            wanted = wanted.where(has_id_prefix(operator_acts, id_prefix, tenant=None))
         with self._database.read() as connection:
             rows, has_more = read_page(
                 connection,
@@ -82,6 +88,7 @@ class AuditLog:
                 after=after,
                 limit=limit,
                 order="desc",
+                by_ids=id_prefix is not None,
             )
         return [AuditEntry(*row) for row in rows], has_more
 

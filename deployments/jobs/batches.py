@@ -26,7 +26,7 @@ from aiprod_components.errors import ConflictError, IdempotencyError, InvalidReq
 from deployments.jobs.db.clock import Clock
 from deployments.jobs.db.database import Database
 from deployments.jobs.files import BATCH_INPUT_PURPOSE, MONTH, FileStore, find_file
-from deployments.jobs.pages import read_page
+from deployments.jobs.pages import has_id_prefix, read_page
 from deployments.jobs.records import CANCELLED, COMPLETED, FINAL, IN_PROGRESS, QUEUED, Job
 from deployments.jobs.tables import batch_lines, batches, is_unfinished_batch, jobs
 from deployments.jobs.tenants import lock_tenant
@@ -282,11 +282,14 @@ class BatchStore:
                 )
         return batch
 
-    def page(self, tenant: str, after: str | None, limit: int) -> tuple[list[Batch], bool]:
+    def page(self, tenant: str, after: str | None, limit: int, id_prefix: str | None = None) -> tuple[list[Batch], bool]:
         """Return a page of the tenant's batches, the newest first, and whether there are more."""
-        wanted = select(*SHOWN).where(batches.c.tenant == tenant)
+        which = batches.c.tenant == tenant if id_prefix is None else has_id_prefix(batches, id_prefix, tenant=tenant)
+        wanted = select(*SHOWN).where(which)
         with self._database.read() as connection:
-            rows, has_more = read_page(connection, batches, wanted, tenant=tenant, after=after, limit=limit, order="desc")
+            rows, has_more = read_page(
+                connection, batches, wanted, tenant=tenant, after=after, limit=limit, order="desc", by_ids=id_prefix is not None
+            )
         return [Batch(*row) for row in rows], has_more
 
     def cancel(self, tenant: str, id: str) -> Batch:

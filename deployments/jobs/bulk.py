@@ -10,7 +10,7 @@ Each transaction changes the jobs of one tenant, and records them in the audit l
 
 from collections import defaultdict
 from collections.abc import Callable, Collection, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from sqlalchemy import ColumnElement, Select, and_, select
 
@@ -18,12 +18,13 @@ from aiprod_components.errors import ModerationError
 from deployments.jobs.audit_log import AuditLog
 from deployments.jobs.batches import BatchStore
 from deployments.jobs.db.database import Database
+from deployments.jobs.db.index_hints import Unindexed
 from deployments.jobs.pages import find_cursor, read_page
-from deployments.jobs.records import CANCELLED, Job
+from deployments.jobs.records import CANCELLED, FAILED, Job
 from deployments.jobs.retries import can_be_retried
 from deployments.jobs.selection import Selection, error_code, is_live
 from deployments.jobs.store import JobStore
-from deployments.jobs.tables import batches, is_failed, is_unfinished_batch, jobs
+from deployments.jobs.tables import batches, is_unfinished_batch, jobs
 
 JOBS_PER_PAGE = 500
 
@@ -76,18 +77,20 @@ class BulkChanges:
         return found
 
     def cancel(self, selection: Selection, after: str | None, audit_entry_id: str) -> Outcome:
-        return self._change_page(self._jobs.cancel_all, _cancellable(selection), after, audit_entry_id)
+        return self._change_page(self._jobs.cancel_all, _cancellable, selection, after, audit_entry_id)
 
     def retry(self, selection: Selection, after: str | None, audit_entry_id: str) -> Outcome:
-        return self._change_page(self._jobs.requeue_ended, _retryable(selection), after, audit_entry_id)
+        return self._change_page(self._jobs.requeue_ended, _retryable, selection, after, audit_entry_id)
 
     def _change_page(
         self,
         change: Change,
-        which: ColumnElement[bool],
+        changeable: Callable[[Selection], ColumnElement[bool]],
+        selection: Selection,
         after: str | None,
         audit_entry_id: str,
     ) -> Outcome:
+        which = changeable(selection)
         with self._database.read() as connection:
             rows, has_more = read_page(
                 connection,
@@ -97,6 +100,7 @@ class BulkChanges:
                 after=after,
                 limit=JOBS_PER_PAGE,
                 order="desc",
+                by_ids=selection.names_ids,
             )
         by_tenant = defaultdict[str, list[str]](list)
         for row in rows:
@@ -143,7 +147,7 @@ class BulkChanges:
             return []
         found = select(batches.c.id).where(is_unfinished_batch, batches.c.outcome.is_(None))
         if selection.tenant is not None:
-            found = found.where(batches.c.tenant == selection.tenant)
+            found = found.where(Unindexed(batches.c.tenant) == selection.tenant)
         if selection.key is not None:
             found = found.where(batches.c.key_id == selection.key)
         if selection.confirmed is not None:
@@ -158,8 +162,7 @@ def _cancellable(selection: Selection) -> ColumnElement[bool]:
 
 def _retryable(selection: Selection) -> ColumnElement[bool]:
     """Leave out the jobs that were cancelled or refused on purpose, unless they are named."""
-    conditions = [selection.condition(), can_be_retried]
-    is_named = selection.ids or selection.error or selection.status == CANCELLED
-    if not is_named:
-        conditions += [is_failed, error_code != ModerationError.code]
-    return and_(*conditions)
+    if selection.ids or selection.error or selection.status == CANCELLED:
+        return and_(selection.condition(), can_be_retried)
+    failed = replace(selection, status=selection.status or FAILED)
+    return and_(failed.condition(), can_be_retried, error_code != ModerationError.code)

@@ -5,10 +5,10 @@ Callers use this to tell a misspelt name from a real one, for example before the
 
 from typing import Literal
 
-from sqlalchemy import Column, ColumnElement, select, true
+from sqlalchemy import Column, ColumnElement, Select, select, true
 
 from deployments.jobs.db.database import Database
-from deployments.jobs.tables import api_keys, ended_jobs, jobs, tenants
+from deployments.jobs.tables import api_keys, ended_jobs, is_named, jobs, tenants
 
 Kind = Literal["tenant", "key", "user", "model", "error"]
 
@@ -24,25 +24,29 @@ COLUMNS: dict[Kind, tuple[Column[str], ...]] = {
 
 
 class KnownNames:
-    """Searches the records of one tenant, or of all tenants if `tenant` is None.
-
-    A search can be slow, because it may scan all usage records.
-    """
+    """Searches the records of one tenant, or of all tenants if `tenant` is None."""
 
     def __init__(self, database: Database, tenant: str | None = None) -> None:
         self._database = database
         self._tenant = tenant
 
     def has(self, kind: Kind, name: str) -> bool:
-        queries = (select(column).where(column == name, self._is_own(column)) for column in COLUMNS[kind])
+        queries = (select(column).where(column == name, is_named(column), self._is_own(column)) for column in COLUMNS[kind])
         with self._database.read() as connection:
             return any(connection.scalar(query.limit(1)) is not None for query in queries)
 
-    def read(self, kind: Kind) -> set[str]:
+    def read(self, kind: Literal["tenant", "user", "model"]) -> set[str]:
         """Return all names of one kind, such as the names of all tenants."""
-        queries = (select(column).where(column.is_not(None), self._is_own(column)) for column in COLUMNS[kind])
         with self._database.read() as connection:
-            return {name for query in queries for name in connection.scalars(query.distinct())}
+            return {name for column in COLUMNS[kind] for name in connection.scalars(self._select_distinct(column))}
+
+    def _select_distinct(self, column: Column[str]) -> Select[str]:
+        """Select each name with one index lookup. DISTINCT would read all rows that have it."""
+        first = select(column).where(is_named(column), self._is_own(column)).order_by(column).limit(1)
+        found = select(first.scalar_subquery().label("name")).cte("found", recursive=True)
+        following = first.where(column > found.c.name).correlate(found).scalar_subquery()
+        found = found.union_all(select(following).where(found.c.name.is_not(None)))
+        return select(found.c.name).where(found.c.name.is_not(None))
 
     def _is_own(self, column: Column[str]) -> ColumnElement[bool]:
         """Return the SQL condition that limits the column's table to the tenant's rows, if a tenant was given."""

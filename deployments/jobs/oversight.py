@@ -73,17 +73,16 @@ class Oversight:
 
     def page(self, selection: Selection, after: str | None, limit: int) -> tuple[list[Job], bool]:
         """Return a page of the selected jobs, the newest first, and whether there are more."""
+        found: list[Job] = []
         with self._database.read() as connection:
-            rows, has_more = read_page(
-                connection,
-                jobs,
-                select(*JOB_COLUMNS).where(selection.condition()),
-                tenant=None,
-                after=after,
-                limit=limit,
-                order="desc",
-            )
-        return [Job(*row) for row in rows], has_more
+            for part, by_ids in selection.split_condition():
+                wanted = select(*JOB_COLUMNS).where(part)
+                left = limit - len(found)
+                rows, has_more = read_page(connection, jobs, wanted, tenant=None, after=after, limit=left, order="desc", by_ids=by_ids)
+                found += [Job(*row) for row in rows]
+                if has_more:
+                    return found, True
+        return found, False
 
     def overview(self) -> Overview:
         with self._database.read() as connection:

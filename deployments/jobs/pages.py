@@ -13,6 +13,7 @@ from sqlalchemy import ColumnElement, Connection, Row, Select, Table, delete, se
 from aiprod_components.errors import NotFoundError, shown
 from deployments.jobs.db.clock import Clock
 from deployments.jobs.db.database import Database
+from deployments.jobs.db.index_hints import Unindexed, starts_with
 from deployments.jobs.tables import deleted_rows
 
 CURSOR_DAYS = 7  # how long a deleted row's id still works as a cursor
@@ -29,13 +30,16 @@ def read_page(
     after: str | None,
     limit: int,
     order: str,
+    by_ids: bool = False,
 ) -> tuple[Sequence[Row[*tuple[Any, ...]]], bool]:
     """Return a page of the rows that the query `wanted` selects from `table`, and whether more follow.
 
-    If `tenant` is None, the rows of all tenants are read. `order` is "asc" or "desc".
+    If `tenant` is None, the rows of all tenants are read. Otherwise `wanted` names the tenant too, if its index is the best one.
+    `order` is "asc" or "desc". Set `by_ids` if `wanted` finds its rows by their ids. They are then sorted, and not picked out
+    of all rows in the order of their creation.
     Raises NotFoundError if the id `after` is unknown, or belongs to another tenant.
     """
-    key = (table.c.created_at, table.c.id)
+    key = (table.c.created_at + 0 if by_ids else table.c.created_at, table.c.id)  # no index has the sum
     is_descending = order == "desc"
     page = wanted.where(_is_of(table, tenant)).limit(limit + 1)  # one extra row shows whether more follow
     page = page.order_by(*(column.desc() if is_descending else column for column in key))
@@ -44,6 +48,12 @@ def read_page(
         page = page.where(tuple_(*key) < cursor if is_descending else tuple_(*key) > cursor)
     rows = connection.execute(page).all()
     return rows[:limit], len(rows) > limit
+
+
+def has_id_prefix(table: Table, prefix: str, *, tenant: str | None) -> ColumnElement[bool]:
+    """Return the condition for a tenant's rows whose ids start with `prefix`. Only the index of ids is searched."""
+    found = select(table.c.id).where(starts_with(table.c.id, prefix), _is_of(table, tenant))
+    return table.c.id.in_(found.correlate(None))
 
 
 def purge_cursors(database: Database) -> None:
@@ -55,7 +65,7 @@ def purge_cursors(database: Database) -> None:
 
 
 def _is_of(table: Table, tenant: str | None) -> ColumnElement[bool]:
-    return true() if tenant is None else table.c.tenant == tenant
+    return true() if tenant is None else Unindexed(table.c.tenant) == tenant
 
 
 def find_cursor(connection: Connection, table: Table, *, tenant: str | None, id: str) -> Row[float, str]:

@@ -11,6 +11,7 @@ from sqlalchemy import Connection, and_, bindparam, case, exists, or_, update
 
 from deployments.jobs.admission import readmit
 from deployments.jobs.db.clock import Clock
+from deployments.jobs.db.index_hints import Unindexed
 from deployments.jobs.records import CANCELLED, FAILED, Job
 from deployments.jobs.tables import NEVER, awaited_videos, ended_jobs, ended_metadata, ended_steps, is_interactive, jobs
 from deployments.jobs.transitions import REQUEUED_VALUES, build_update, run_update
@@ -20,7 +21,7 @@ from deployments.jobs.transitions import REQUEUED_VALUES, build_update, run_upda
 can_be_retried = and_(
     jobs.c.status.in_((FAILED, CANCELLED)),
     is_interactive,
-    or_(jobs.c.expires_at.is_(None), jobs.c.expires_at > Clock()),
+    or_(Unindexed(jobs.c.expires_at).is_(None), jobs.c.expires_at > Clock()),
 )
 # Requeue the retryable jobs among `ids`, and clear what their earlier run has recorded.
 REQUEUE_ENDED = build_update(

@@ -41,8 +41,8 @@ from deployments.jobs.records import (
     QueuePoll,
     StepReceipt,
 )
-from deployments.jobs.selection import has_status
-from deployments.jobs.tables import awaited_videos, is_claimed, is_paused, is_queued, jobs
+from deployments.jobs.selection import Selection
+from deployments.jobs.tables import awaited_videos, is_claimed, is_paused, is_queued, job_inputs, jobs
 from deployments.jobs.tenants import PAUSED_TENANTS
 from deployments.jobs.transitions import (
     CLAIM_HOLDS,
@@ -397,7 +397,8 @@ class JobStore:
         past = delete(jobs).where(jobs.c.id.in_(ids), jobs.c.expires_at <= Clock(), jobs.c.status.in_(FINAL)).returning(jobs.c.id)
         with self._database.write() as connection:
             purged = connection.scalars(past).all()
-            connection.execute(delete(awaited_videos).where(awaited_videos.c.job.in_(purged)))
+            for table in (awaited_videos, job_inputs):
+                connection.execute(delete(table).where(table.c.job.in_(purged)))
         return len(purged)
 
     def _change(self, statement: ReturningUpdate[Any], claim: Claim, **values: Any) -> Job | None:
@@ -426,16 +427,18 @@ class JobStore:
         order: Literal["asc", "desc"],
         status: str | None = None,
         family: str | None = None,
+        id_prefix: str | None = None,
     ) -> tuple[list[Job], bool]:
         """Return a page of the tenant's jobs by creation time, and whether there are more.
 
         `status` is the one that clients see (None: any). Raises NotFoundError for an unknown `after`.
         """
-        wanted = select(*JOB_COLUMNS) if status is None else select(*JOB_COLUMNS).where(has_status(status))
-        if family is not None:
-            wanted = wanted.where(jobs.c.family == family)
+        selection = Selection(tenant=tenant, status=status, model=family, id=id_prefix)
+        wanted = select(*JOB_COLUMNS).where(selection.condition())
         with self._database.read() as connection:
-            rows, has_more = read_page(connection, jobs, wanted, tenant=tenant, after=after, limit=limit, order=order)
+            rows, has_more = read_page(
+                connection, jobs, wanted, tenant=tenant, after=after, limit=limit, order=order, by_ids=selection.names_ids
+            )
         return [Job(*row) for row in rows], has_more
 
 

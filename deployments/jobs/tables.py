@@ -13,6 +13,7 @@ from sqlalchemy import (
     Boolean,
     CheckConstraint,
     Column,
+    ColumnElement,
     Double,
     Index,
     Integer,
@@ -70,6 +71,29 @@ class SafeText(TypeDecorator[str]):
         return None if value is None else as_storable(value)
 
 
+def _partial_index(name: str | None, *columns: Column[Any], where: ColumnElement[bool]) -> Index:
+    return Index(name, *columns, sqlite_where=where, postgresql_where=where)
+
+
+def _index_id_prefixes(table: Table) -> None:
+    Index(None, table.c.id, table.c.tenant, postgresql_ops={"id": "text_pattern_ops"})
+
+
+def is_named(column: ColumnElement[str]) -> ColumnElement[bool]:
+    """Return the condition that a query must state to use the index of a name.
+
+    Without such a condition, SQLite would read that whole index for any query that groups a few jobs by their model.
+    """
+    return column != literal_column("''")
+
+
+def _index_names(table: Table, *order: Column[Any]) -> None:
+    """Index the names that lists and reports filter by, within one tenant and across all."""
+    for name in (table.c.end_user, table.c.key_id, table.c.family):
+        _partial_index(None, name, *order, where=is_named(name))
+        _partial_index(None, table.c.tenant, name, *order, where=is_named(name))
+
+
 # A text column for keys in the artifact store. SQLite and PostgreSQL (with collation "C") both sort it by bytes,
 # so a range query finds all keys with a given prefix.
 _PATH = Text().with_variant(Text(collation="C"), "postgresql")
@@ -118,6 +142,8 @@ jobs = Table(
     Column("key_id", SafeText),  # the API key that created it
     Column("end_user", SafeText),  # the request's `user`
     Column("retried_at", StrictFloat),  # when an operator last returned it to the queue
+    Column("requeued_at", StrictFloat),  # when it last went back to the queue, for any reason
+    Column("inputs_indexed", Boolean),  # true once `job_inputs` has its rows, else null
     CheckConstraint(f"status IN {(*LIVE, *FINAL)}", name="status"),
     CheckConstraint("cost > 0", name="cost"),
     postgresql_with=_FREQUENT_UPDATE_OPTIONS,
@@ -129,21 +155,37 @@ queued_at = func.coalesce(jobs.c.retried_at, jobs.c.created_at)  # as `Job.queue
 is_interactive = jobs.c.deadline.is_(None)  # no index has it: each batch has only a few live jobs to read past
 IS_OF_CLASS = {JobClass.INTERACTIVE: is_interactive, JobClass.BATCH: ~is_interactive}
 _backlogs = (jobs.c.tenant, jobs.c.family, jobs.c.rank, jobs.c.id)
-Index("ix_jobs_queued", *_backlogs, sqlite_where=is_queued, postgresql_where=is_queued)
+_partial_index("ix_jobs_queued", *_backlogs, where=is_queued)
 _of_batches = and_(is_queued, IS_OF_CLASS[JobClass.BATCH])
 _by_deadline = (jobs.c.tenant, jobs.c.family, jobs.c.deadline, jobs.c.rank, jobs.c.id)
-Index("ix_jobs_queued_of_batches", *_by_deadline, sqlite_where=_of_batches, postgresql_where=_of_batches)
+_partial_index("ix_jobs_queued_of_batches", *_by_deadline, where=_of_batches)
 # The status is redundant here. Without it SQLite counts a tenant's running jobs with the index of idempotency keys, through all its jobs.
-Index("ix_jobs_claimed", jobs.c.tenant, jobs.c.status, sqlite_where=is_claimed, postgresql_where=is_claimed)
+_partial_index("ix_jobs_claimed", jobs.c.tenant, jobs.c.status, where=is_claimed)
 Index(None, jobs.c.tenant, jobs.c.created_at, jobs.c.id)  # pages
 Index(None, jobs.c.tenant, jobs.c.idempotency_key, unique=True)
-Index(None, jobs.c.completed_at)
+Index(None, jobs.c.completed_at, jobs.c.created_at)
 Index(None, jobs.c.expires_at)
 _by_age = (jobs.c.created_at, jobs.c.id)  # an operator's pages
 Index(None, *_by_age)
-Index("ix_jobs_failed", *_by_age, sqlite_where=is_failed, postgresql_where=is_failed)
+_partial_index("ix_jobs_failed", *_by_age, where=is_failed)
+_partial_index("ix_jobs_cancelled", *_by_age, where=is_cancelled)
 _is_unsuccessful = or_(is_failed, is_cancelled)
-Index("ix_jobs_unsuccessful", jobs.c.tenant, jobs.c.status, *_by_age, sqlite_where=_is_unsuccessful, postgresql_where=_is_unsuccessful)
+_partial_index("ix_jobs_unsuccessful", jobs.c.tenant, jobs.c.status, *_by_age, where=_is_unsuccessful)
+_index_names(jobs, *_by_age)
+_partial_index(None, jobs.c.family, jobs.c.pipeline, *_by_age, where=is_named(jobs.c.pipeline))
+_index_id_prefixes(jobs)
+has_unindexed_inputs = jobs.c.inputs_indexed.is_(None)
+_partial_index("ix_jobs_unindexed_inputs", jobs.c.tenant, where=has_unindexed_inputs)
+
+# The videos and uploads that jobs were made from; `inputs.py` explains the rows.
+job_inputs = Table(
+    "job_inputs",
+    metadata,
+    Column("job", SafeText, primary_key=True),
+    Column("input", SafeText, primary_key=True),
+    Column("tenant", SafeText, nullable=False),
+)
+Index(None, job_inputs.c.tenant, job_inputs.c.input, job_inputs.c.job)
 
 # The videos that jobs wait for; `awaited.py` explains the columns.
 awaited_videos = Table(
@@ -168,6 +210,7 @@ tenants = Table(
     Column("finish_tag", StrictFloat, nullable=False, server_default="0"),  # unused; 0.4.0 writes it during a rolling upgrade
     Column("live_bound", BigInteger),  # upper bound on its number of live jobs; null: unknown
     Column("last_created_at", StrictFloat),
+    Column("clock_step", StrictFloat),  # the seconds by which the last creation has moved `last_created_at` back, if it has
 )
 
 # `scheduling/queue.py` explains the tags. Claims lock these rows, so they wait for no creation.
@@ -212,6 +255,8 @@ ended_jobs = Table(
 Index(None, ended_jobs.c.day)
 Index(None, ended_jobs.c.ended_at)
 Index(None, ended_jobs.c.tenant, ended_jobs.c.day)
+_index_names(ended_jobs, ended_jobs.c.day)
+_partial_index(None, ended_jobs.c.error, ended_jobs.c.tenant, where=is_named(ended_jobs.c.error))
 
 # Receipts of ended jobs, with the columns that queries filter by, so that they need no join.
 ended_steps = Table(
@@ -363,6 +408,7 @@ is_unfinished_batch = batches.c.ended_at.is_(None)
 Index(None, batches.c.tenant, batches.c.created_at, batches.c.id)
 Index(None, batches.c.tenant, batches.c.idempotency_key, unique=True)
 Index(None, batches.c.ended_at)
+_index_id_prefixes(batches)
 
 batch_lines = Table(
     "batch_lines",
@@ -418,6 +464,19 @@ operator_acts = Table(
     Column("changed", JSON, nullable=False),
 )
 Index(None, operator_acts.c.created_at, operator_acts.c.id)
+Index(None, operator_acts.c.action, operator_acts.c.created_at, operator_acts.c.id)
+_index_id_prefixes(operator_acts)
+is_changing_act = and_(*(operator_acts.c.action != literal_column(f"'{action}'") for action in ("list", "show")))
+_partial_index("ix_operator_acts_changes", operator_acts.c.created_at, operator_acts.c.id, where=is_changing_act)
+
+# One row, which `dispatcher/clock_watch.py` explains.
+clock_readings = Table(
+    "clock_readings",
+    metadata,
+    Column("id", Integer, primary_key=True, autoincrement=False),
+    Column("believed_at", StrictFloat, nullable=False),
+    Column("doubted_at", StrictFloat),
+)
 
 # One row, from the first start of a server on. The artifact store has the same name: `storage/pairing.py`.
 database_identity = Table(

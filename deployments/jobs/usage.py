@@ -16,10 +16,11 @@ from aiprod_components.errors import InvalidRequestError
 from deployments.jobs.analytics import DAY, EPOCH, HOUR
 from deployments.jobs.db.database import Database
 from deployments.jobs.records import FINAL
+from deployments.jobs.selection import match_names
 from deployments.jobs.tables import api_keys, ended_jobs, ended_metadata, ended_steps
 
 MAX_ROWS = 100_000  # the max number of rows in a report, since a whole report is held in memory
-# The names that a report can be grouped or filtered by, each with its column.
+# The names that a report can be grouped by, each with its column.
 GROUPS = {
     "tenant": ended_jobs.c.tenant,
     "key": ended_jobs.c.key_id,
@@ -59,7 +60,7 @@ class UsageRow(TypedDict):
 class UsageQuery:
     """Asks for the usage from `since` up to `until` (excluded), in Unix seconds.
 
-    `group_by` and `filters` use the keys of GROUPS. `group_by` may also have names that begin with METADATA_GROUP.
+    `group_by` has keys of GROUPS, or names that begin with METADATA_GROUP. `filters` has arguments of `match_names`.
     """
 
     since: float
@@ -133,6 +134,6 @@ def _select_sums(query: UsageQuery) -> Select[*tuple[Any, ...]]:
         )
         .select_from(joined)
         .where(job.day.between(*days), job.ended_at >= query.since, job.ended_at < query.until)
-        .where(*(GROUPS[name] == value for name, value in query.filters.items()))
+        .where(match_names(ended_jobs, **query.filters))
         .group_by(*groups)
     )

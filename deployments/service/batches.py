@@ -34,7 +34,7 @@ from deployments.service.documents.batches import (
     file_object,
 )
 from deployments.service.idempotency import check_key
-from deployments.service.pages import DEFAULT_PAGE_SIZE, Page, check_page, page_of
+from deployments.service.pages import DEFAULT_PAGE_SIZE, Page, check_page, page_of, read_id_prefix
 from deployments.service.parsing.body_threads import BodyThreads
 from deployments.service.temporary_space import report_full_temp_disk
 from deployments.service.upload_budget import ChargeBytes, UploadBudget
@@ -167,9 +167,11 @@ class BatchService:
         batch = await in_database_thread(self._storage.batches.get, caller.tenant, batch_id)
         return batch_object(batch, await in_database_thread(self._storage.jobs.read_holds))
 
-    async def list(self, *, caller: Caller, after: str | None = None, limit: int = DEFAULT_PAGE_SIZE) -> Page[Batch]:
+    async def list(self, *, caller: Caller, after: str | None = None, limit: int = DEFAULT_PAGE_SIZE, id: str | None = None) -> Page[Batch]:
         check_page(after, limit)
-        found, has_more = await in_database_thread(self._storage.batches.page, caller.tenant, after, limit)
+        found, has_more = await in_database_thread(
+            self._storage.batches.page, caller.tenant, after, limit, read_id_prefix(id, kind="batch")
+        )
         holds = await in_database_thread(self._storage.jobs.read_holds)
         return page_of([batch_object(batch, holds) for batch in found], has_more=has_more)
 

@@ -14,7 +14,6 @@ from limits.storage import MemoryStorage
 from limits.strategies import FixedWindowRateLimiter
 
 from aiprod_components.errors import InvalidRequestError, NotFoundError, Subcode, shown
-from aiprod_components.names import id_prefix_of
 from deployments.jobs.audit_log import Action, NewAuditEntry
 from deployments.jobs.bulk import BulkChanges, Outcome
 from deployments.jobs.db.threads import in_database_thread
@@ -37,7 +36,7 @@ from deployments.service.documents.operator import (
 )
 from deployments.service.documents.videos import whole_seconds
 from deployments.service.filters import read_period, split_model
-from deployments.service.pages import Page, page_of
+from deployments.service.pages import Page, page_of, read_id_prefix
 from deployments.service.parsing.model_names import ModelNames
 from deployments.service.queue_positions import QueuePositions
 from deployments.storage.stores import Storage
@@ -180,16 +179,16 @@ class OperatorService:
         limit: int,
         action: Action | None,
         reads: bool,
+        id: str | None,
     ) -> Page[OperatorAct]:
-        acts, has_more = await in_database_thread(self._acts.page, after, limit, action, reads)
+        acts, has_more = await in_database_thread(self._acts.page, after, limit, action, reads, read_id_prefix(id, kind="act"))
         return page_of([act_object(act) for act in acts], has_more=has_more)
 
     def _select(self, query: Filters) -> Selection:
         since, until = read_period(query.since, query.until)
         model, pipeline = split_model(query.model, self._names)
         fields: dict[str, Any] = {**query.given(), "model": model, "pipeline": pipeline, "since": since, "until": until}
-        if query.id is not None:
-            fields["id"] = _read_beginning(query.id)
+        fields["id"] = read_id_prefix(query.id, kind="video")
         return Selection(**fields)
 
     async def _describe(self, jobs: Sequence[Job]) -> list[OperatorJob]:
@@ -219,13 +218,6 @@ def _write_line(act: NewAuditEntry) -> None:
         act.action,
         json.dumps(act.selection),
     )
-
-
-def _read_beginning(typed: str) -> str:
-    if (beginning := id_prefix_of(typed, kind="video")) is None:
-        message = f"id must be the beginning of a job's id, such as video_20c9, got {shown(typed)}"
-        raise InvalidRequestError(message, field="id")
-    return beginning
 
 
 def _check_bulk(query: BulkFields, *, statuses: Sequence[str]) -> None:

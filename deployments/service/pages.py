@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import Literal, TypedDict
 
 from aiprod_components.errors import InvalidRequestError, shown
+from aiprod_components.names import id_prefix_of
 
 DEFAULT_PAGE_SIZE = 20  # default number of items per page
 MAX_PAGE_SIZE = 100  # max items per page
@@ -30,6 +31,15 @@ def check_page(after: str | None, limit: int, order: str = "desc", *, max_limit:
         raise InvalidRequestError(f"order must be asc or desc, got {shown(order)}", field="order")
     if after is not None and "\0" in after:  # PostgreSQL refuses text with a NUL character
         raise InvalidRequestError(f"after must be a page's last_id, got {shown(after)}", field="after")
+
+
+def read_id_prefix(typed: str | None, *, kind: str) -> str | None:
+    """Return the filter `id` as a prefix of stored ids, whose `kind` may have been left out. Raises InvalidRequestError."""
+    if typed is None:
+        return None
+    if (prefix := id_prefix_of(typed, kind=kind)) is None:
+        raise InvalidRequestError(f"id must be the beginning of an id, such as {kind}_20c9, got {shown(typed)}", field="id")
+    return prefix
 
 
 def page_of[Item: Mapping[str, object]](items: list[Item], *, has_more: bool) -> Page[Item]:

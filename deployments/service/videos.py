@@ -44,7 +44,7 @@ from deployments.service.job_plans import add_moderation_steps
 from deployments.service.links import LinkSigner
 from deployments.service.names import NameService
 from deployments.service.operator import OperatorService
-from deployments.service.pages import DEFAULT_PAGE_SIZE, Page, check_page, page_of
+from deployments.service.pages import DEFAULT_PAGE_SIZE, Page, check_page, page_of, read_id_prefix
 from deployments.service.parsing.body import Body
 from deployments.service.parsing.derived_requests import DerivedRequests, split_source
 from deployments.service.parsing.planned_request import PlannedRequest
@@ -239,10 +239,12 @@ class VideoService:
         order: str = "desc",
         status: str | None = None,
         model: str | None = None,
+        id: str | None = None,
     ) -> Page[Video]:
         check_page(after, limit, order)
         family = stored_name(model, self._reader.names)
-        jobs, has_more = await in_database_thread(self._storage.jobs.list, caller.tenant, after, limit, order, status, family)
+        prefix = read_id_prefix(id, kind="video")
+        jobs, has_more = await in_database_thread(self._storage.jobs.list, caller.tenant, after, limit, order, status, family, prefix)
         positions = await self._positions.find(jobs)
         holds = self._positions.holds
         videos = [video_object(job, queue_position=positions.get(job.id), hold=holds.of(job)) for job in jobs]

@@ -19,6 +19,7 @@ from deployments.jobs.files import MAX_FILES
 from deployments.service.auth import READ, WRITE
 from deployments.service.batch_input import MAX_FILE_BYTES, MAX_LINES
 from deployments.service.batches import BYTES, JSON_LINES, BatchService
+from deployments.service.filters import Name
 from deployments.service.idempotency import MAX_IDEMPOTENCY_KEY_LENGTH
 from deployments.service.pages import DEFAULT_PAGE_SIZE, MAX_PAGE_SIZE
 from deployments.service.parsing.body import parse_form
@@ -123,9 +124,10 @@ class BatchRoutes:
         caller: Authorized,
         after: After = None,
         limit: Annotated[int, Query(ge=1, le=MAX_PAGE_SIZE, description="Per page.")] = DEFAULT_PAGE_SIZE,
+        id: Annotated[Name | None, Query(description="Return only batches whose id begins with this.")] = None,
     ) -> Response:
         """List your batches, the newest first."""
-        return JSONResponse(await self._service.list(caller=caller, after=after, limit=limit))
+        return JSONResponse(await self._service.list(caller=caller, after=after, limit=limit, id=id))
 
     async def get_batch(self, caller: Authorized, batch_id: BatchId) -> Response:
         """Get a batch's status and progress."""

@@ -15,6 +15,7 @@ from deployments.api.http.routing import Authorized, Route, VideoId
 from deployments.jobs.audit_log import Action
 from deployments.service.auth import OPERATOR
 from deployments.service.documents.operator import BulkFields, ListFields
+from deployments.service.filters import Name
 from deployments.service.operator import OperatorService
 from deployments.service.pages import DEFAULT_PAGE_SIZE, MAX_PAGE_SIZE
 from deployments.service.parsing.body import Body
@@ -105,9 +106,10 @@ class OperatorRoutes:
         limit: Annotated[int, Query(ge=1, le=MAX_PAGE_SIZE, description="Per page.")] = DEFAULT_PAGE_SIZE,
         action: Annotated[Action | None, Query(description="Return only such acts.")] = None,
         reads: Annotated[bool, Query(description="Return the acts `list` and `show` too.")] = True,
+        id: Annotated[Name | None, Query(description="Return only acts whose id begins with this.")] = None,
     ) -> Response:
         """List what operators have done, the newest first."""
-        return JSONResponse(await self._service.list_acts(after=after, limit=limit, action=action, reads=reads))
+        return JSONResponse(await self._service.list_acts(after=after, limit=limit, action=action, reads=reads, id=id))
 
 
 async def _read_filters(request: Request) -> BulkFields:

@@ -130,9 +130,11 @@ class VideoRoutes:
         order: Annotated[Literal["asc", "desc"], Query(description="Sort order, by creation time.")] = "desc",
         status: Annotated[Status | None, Query(description="Return only videos with this status.")] = None,
         model: Annotated[Name | None, Query(description="Return only videos of this model.")] = None,
+        id: Annotated[Name | None, Query(description="Return only videos whose id begins with this.")] = None,
     ) -> Response:
         """List your videos, one page at a time."""
-        return JSONResponse(await self._service.list(caller=caller, after=after, limit=limit, order=order, status=status, model=model))
+        page = await self._service.list(caller=caller, after=after, limit=limit, order=order, status=status, model=model, id=id)
+        return JSONResponse(page)
 
     async def get_video(
         self,

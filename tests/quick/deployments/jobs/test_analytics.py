@@ -13,7 +13,7 @@ from deployments.jobs.gauges import GaugeReader
 from deployments.jobs.live import LiveJobs
 from deployments.jobs.records import Claim
 from deployments.jobs.store import JobStore
-from deployments.jobs.tables import ended_findings, ended_jobs, ended_steps
+from deployments.jobs.tables import ended_findings, ended_jobs, ended_steps, jobs
 from tests.support.deployments.jobs.fixtures import KINDS
 from tests.support.deployments.jobs.samples import LOST, claim, create, delete, expire_lease
 from tests.support.receipts import receipt
@@ -265,15 +265,21 @@ def test_jobs_that_ended_before_are_counted_when_the_database_is_brought_up_to_d
     with database.write() as connection:
         for table in ("ended_jobs", "ended_steps", "ended_findings", "files", "batches", "batch_lines"):
             connection.execute(text(f"DROP TABLE {table}"))
+        for index in jobs.indexes:
+            if index.name.startswith("ix_jobs_unindexed") or {"key_id", "end_user"} & set(index.columns.keys()):
+                index.drop(connection)
+        for later in ("TABLE job_inputs", "TABLE clock_readings"):
+            connection.execute(text(f"DROP {later}"))
+        connection.execute(text("CREATE INDEX ix_jobs_completed_at ON jobs (completed_at)"))
         triggers = "TRIGGER note_deleted_jobs" if postgres is None else "FUNCTION note_deleted CASCADE"
         for later in (triggers, "INDEX ix_jobs_queued_of_batches", "TABLE result_owners", "TABLE accounts", "TABLE deleted_rows"):
             connection.execute(text(f"DROP {later}"))
         for later in ("TABLE pause", "TABLE operator_acts", "INDEX ix_jobs_failed", "INDEX ix_jobs_created_at_id"):
             connection.execute(text(f"DROP {later}"))
-        for column in ("key_id", "end_user", "retried_at"):
+        for column in ("key_id", "end_user", "retried_at", "requeued_at", "inputs_indexed"):
             connection.execute(text(f"ALTER TABLE jobs DROP COLUMN {column}"))
         connection.execute(text("ALTER TABLE tenants DROP COLUMN last_created_at"))
-        for table, column in (("tenants", "live_bound"), ("jobs", "watched"), ("jobs", "deadline")):
+        for table, column in (("tenants", "live_bound"), ("tenants", "clock_step"), ("jobs", "watched"), ("jobs", "deadline")):
             connection.execute(text(f"ALTER TABLE {table} DROP COLUMN {column}"))
         connection.execute(text("CREATE TABLE fairness (virtual_time FLOAT)"))
         connection.execute(text("UPDATE alembic_version SET version_num = '0003'"))

@@ -57,7 +57,7 @@ def test_an_operator_neither_gets_nor_deletes_another_tenants_video(site):
 
 def test_jobs_are_found_by_each_filter_and_counted(site):
     old = site.failed("ada", message="any text: \0 \\u")
-    pass_time(site.storage.database, old, 7200, "completed_at")
+    pass_time(site.storage.database, old, 7200, "created_at", "completed_at")
     refused = site.failed("bob", "moderation_blocked", family="removed")
     running = site.queued("bob", key_id="key_1")
     site.api.claim()
@@ -82,6 +82,29 @@ def test_jobs_are_found_by_each_filter_and_counted(site):
         {"model": "miniature", "error": "worker_lost", "jobs": 1},
         {"model": "removed", "error": "moderation_blocked", "jobs": 1},
     ]
+
+
+@pytest.mark.parametrize("limit", [1, 2, 3, 4])
+def test_the_pages_of_a_period_go_on_to_the_jobs_that_were_created_before_it(site, limit):
+    ids = [site.failed() for _ in range(5)]
+    for job in ids[:3]:
+        pass_time(site.storage.database, job, 7200, "created_at")
+    pass_time(site.storage.database, ids[1], 7200, "completed_at")
+    pages = [site.get("operator/jobs", since="1h", limit=limit)]
+    while pages[-1]["has_more"]:
+        pages.append(site.get("operator/jobs", since="1h", limit=limit, after=pages[-1]["last_id"]))
+    expected = [ids[4], ids[3], ids[2], ids[0]]
+    assert [[job["id"] for job in page["data"]] for page in pages] == [expected[start : start + limit] for start in range(0, 4, limit)]
+
+
+def test_a_prefix_of_an_id_finds_only_the_callers_own_videos(site):
+    own = site.queued(id=f"video_12ab{'0' * 28}")
+    site.queued(id=f"video_12ac{'0' * 28}")
+    site.queued("bob", id=f"video_12ab{'1' * 28}")
+    ada = site.client_of("ada")
+    for prefix, expected in (("12AB", [own]), ("video_12ab", [own]), (own, [own]), ("12ab1", []), ("1_ab", []), ("%", []), ("\0", [])):
+        assert [video["id"] for video in ada.get("/v1/videos", params={"id": prefix}).json()["data"]] == expected, prefix
+    assert ada.get("/v1/videos", params={"id": "video_"}).json()["error"]["param"] == "id"
 
 
 def test_a_selection_that_is_unclear_changes_nothing(site):
