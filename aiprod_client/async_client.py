@@ -212,15 +212,16 @@ class Calls(OperatorCalls, BatchCalls):
         """Delete a video and its files. A job that has not ended is cancelled first."""
         await self._connection.send(routes.delete(video))
 
-    async def list(self, *, limit: int = 20, after: str | None = None, order: str = "desc") -> VideoPage:
+    async def list(self, *, limit: int = 20, after: str | None = None, order: str = "desc", id: str | None = None) -> VideoPage:
         """List videos, one page at a time.
 
         Args:
           limit: The size of the page, at most 100.
           after: The id of the last video of the previous page.
           order: `desc` for the newest first, `asc` for the oldest.
+          id: List only the videos whose id begins with this.
         """
-        return read_page(await self._connection.send(routes.list_videos(limit=limit, after=after, order=order)))
+        return read_page(await self._connection.send(routes.list_videos(limit=limit, after=after, order=order, id=id)))
 
     async def iterate(self, *, limit: int = 100, order: str = "desc") -> AsyncGenerator[VideoJob, None]:
         """Iterate over all videos. `limit` is the size of the pages that are fetched; `order` is as in `list`."""

@@ -106,9 +106,10 @@ class BatchCalls:
         """Get the current state of a batch."""
         return _batch_of(await self._record(Request("GET", _path_of(batch))))
 
-    async def list_batches(self, *, limit: int = 20, after: str | None = None) -> list[Batch]:
-        """List the newest batches, at most 100, or those that are older than the one whose id is `after`."""
-        request = Request("GET", "/v1/batches", params={"limit": limit, **({} if after is None else {"after": after})})
+    async def list_batches(self, *, limit: int = 20, after: str | None = None, id: str | None = None) -> list[Batch]:
+        """List the newest batches, at most 100, or those that are older than the one whose id is `after`. `id` is a prefix of their ids."""
+        query = {"limit": limit, "after": after, "id": id}
+        request = Request("GET", "/v1/batches", params={name: value for name, value in query.items() if value is not None})
         return [_batch_of(record) for record in (await self._record(request, required="data"))["data"]]
 
     async def cancel_batch(self, batch: str | Batch) -> Batch:

@@ -130,9 +130,10 @@ class OperatorCalls:
         action: str | None = None,
         limit: int = 20,
         after: str | None = None,
+        id: str | None = None,
     ) -> Record:
-        """Get a page of what operators have done, the newest first."""
-        query = {"action": action, "limit": limit, "after": after}
+        """Get a page of what operators have done, the newest first. `id` is a prefix of the acts' ids."""
+        query = {"action": action, "limit": limit, "after": after, "id": id}
         return await self._operate("GET", "log", required="data", **query)
 
     async def usage(

@@ -45,8 +45,9 @@ def _idempotent_post(path: str, content: payloads.Payload, *, key: str | None) -
     return Request("POST", VIDEOS + path, content=content, headers={"idempotency-key": key or str(uuid4())})
 
 
-def list_videos(*, limit: int, after: str | None, order: str) -> Request:
-    return Request("GET", VIDEOS, params={"limit": limit, "order": order, **({} if after is None else {"after": after})})
+def list_videos(*, limit: int, after: str | None, order: str, id: str | None) -> Request:
+    query = {"limit": limit, "order": order, "after": after, "id": id}
+    return Request("GET", VIDEOS, params={name: value for name, value in query.items() if value is not None})
 
 
 def retrieve(video: str | VideoJob) -> Request:
