@@ -10,6 +10,7 @@ from contextlib import suppress
 from aiprod_client.client import Client
 from aiprod_client.errors import AiprodClientError
 from aiprod_client.operator_api import JobFilter
+from aiprod_client.video import VideoPage
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.names import LAST, find_id, id_prefix_of
 
@@ -52,12 +53,12 @@ def expand_job_id(client: Client, typed: str, where: JobFilter = ALL_JOBS) -> st
 
 
 def expand_batch_id(client: Client, typed: str) -> str:
-    return expand_id(typed, _batch_ids(client), kind="batch")
+    return expand_id(typed, _batch_ids(client, typed), kind="batch")
 
 
 def expand_act_id(client: Client, typed: str) -> str:
     """Expand the id of an act, an entry in the log of operators' actions."""
-    return expand_id(typed, _act_ids(client), kind="act")
+    return expand_id(typed, _act_ids(client, typed), kind="act")
 
 
 def _as_full_id(typed: str, *, kind: str) -> str | None:
@@ -66,8 +67,20 @@ def _as_full_id(typed: str, *, kind: str) -> str | None:
     return prefix if re.fullmatch(rf"{kind}_[0-9a-f]{{32}}", prefix) else None
 
 
+def _as_query(typed: str) -> tuple[str | None, int]:
+    """Return the prefix that the server should look up, and the size of a page.
+
+    A server of 0.4.0 ignores the prefix. So the callers go on to the last page, and `find_id` compares each id.
+    """
+    return (None, 1) if typed == LAST else (typed, PAGE_SIZE)
+
+
 def _own_video_ids(client: Client, typed: str) -> Iterator[str]:
-    yield from (job.id for job in client.iterate(limit=1 if typed == LAST else PAGE_SIZE))
+    prefix, limit = _as_query(typed)
+    page = VideoPage((), has_more=True)
+    while page.has_more:
+        page = client.list(limit=limit, after=page.last_id, id=prefix)
+        yield from (job.id for job in page.data)
 
 
 def _all_video_ids(client: Client, typed: str, where: JobFilter) -> Iterator[str]:
@@ -75,15 +88,17 @@ def _all_video_ids(client: Client, typed: str, where: JobFilter) -> Iterator[str
     yield from (job["id"] for job in page["data"])
 
 
-def _batch_ids(client: Client) -> Iterator[str]:
+def _batch_ids(client: Client, typed: str) -> Iterator[str]:
+    prefix, limit = _as_query(typed)
     after = None
-    while page := client.list_batches(limit=PAGE_SIZE, after=after):
+    while page := client.list_batches(limit=limit, after=after, id=prefix):
         yield from (batch.id for batch in page)
         after = page[-1].id
 
 
-def _act_ids(client: Client) -> Iterator[str]:
+def _act_ids(client: Client, typed: str) -> Iterator[str]:
+    prefix, limit = _as_query(typed)
     after = None
-    while page := client.operator_log(limit=PAGE_SIZE, after=after)["data"]:
+    while page := client.operator_log(limit=limit, after=after, id=prefix)["data"]:
         yield from (act["id"] for act in page)
         after = page[-1]["id"]

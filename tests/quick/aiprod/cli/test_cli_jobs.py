@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from aiprod_client import Client, VideoSettings
+from deployments.jobs.store import JobStore
 from testbed.servers.api import FILES, VIDEO, make_api
 from tests.support.commands import aiprod, refused, run
 from tests.support.nobody import NOBODY
@@ -60,6 +61,21 @@ def test_an_id_may_be_typed_in_part(server: Server, ids: list[str]) -> None:
     for typed in (ids[0][:-1], f"{ids[0][:-1]}…", digits, digits[:-1], f"{digits[:-1]}…"):
         assert json.loads(run("jobs", "show", typed, "--json", server=server.url).stdout)["id"] == ids[0], typed
     assert json.loads(run("jobs", "show", "last", "--json", server=server.url).stdout)["id"] == ids[1]
+
+
+@pytest.mark.parametrize("knows_prefixes", [True, False], ids=["this release", "0.4.0"])
+def test_the_server_looks_a_short_id_up(server: Server, ids: list[str], monkeypatch: pytest.MonkeyPatch, knows_prefixes: bool) -> None:
+    listed, list_jobs = [], JobStore.list
+
+    def count(*arguments):
+        page, has_more = list_jobs(*arguments if knows_prefixes else arguments[:-1])
+        listed.extend(job.id for job in page)
+        return page, has_more
+
+    monkeypatch.setattr(JobStore, "list", count)
+    monkeypatch.setattr("aiprod.cli.videos.ids.PAGE_SIZE", 1)
+    assert json.loads(run("jobs", "show", ids[0][:18], "--json", server=server.url).stdout)["id"] == ids[0]
+    assert listed == (ids[:1] if knows_prefixes else ids[::-1])
 
 
 def test_a_beginning_of_several_ids_is_refused_and_one_of_nothing_finds_nothing(server: Server, ids: list[str]) -> None:
