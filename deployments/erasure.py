@@ -15,7 +15,7 @@ from deployments.batches.erasure import FoundLines, LineEraser
 from deployments.jobs.audit_log import NewAuditEntry
 from deployments.jobs.files import BATCH_INPUT_PURPOSE, BATCH_OUTPUT_PURPOSE, File
 from deployments.jobs.known_names import KnownNames
-from deployments.jobs.personal_data import ERASED, StoredJob, TenantRecords, with_derived
+from deployments.jobs.personal_data import ERASED, InputUses, TenantRecords
 from deployments.results.erasure import JOBS_AT_ONCE, Eraser
 from deployments.results.index import STEPS_PREFIX, tenant_scope
 from deployments.service.auth import LOCAL_TENANT
@@ -103,31 +103,33 @@ class Erasure:
             storage.database.backups.delete()
 
     def _find(self) -> FoundData:
-        stored = self._records.read_jobs()
         if self._users:
-            return self._find_of_users(stored)
+            return self._find_of_users()
+        stored = self._records.read_job_ids()
         events = self._records.read_events()
-        self._job_ids |= {*(job.id for job in stored), *events.values()}
+        self._job_ids |= {*stored, *events.values()}
         return FoundData(
-            jobs=[job.id for job in stored],
+            jobs=stored,
             files=[file.id for file in self._records.read_files()],
             webhooks=len(events),
             batches=[batch.id for batch in self._records.read_batches()],
         )
 
-    def _find_of_users(self, stored: Sequence[StoredJob]) -> FoundData:
-        named = {job.id for job in stored if job.user in self._users}
-        self._job_ids = with_derived({*self._job_ids, *named, *self._records.read_ended(self._users)}, stored)
-        theirs = [job for job in stored if job.id in self._job_ids]
+    def _find_of_users(self) -> FoundData:
+        uses = InputUses(self._storage.database, self._tenant)
+        named = self._records.read_jobs_of(self._users)
+        self._job_ids = uses.with_derived({*self._job_ids, *named, *self._records.read_ended(self._users)})
+        uploads = self._records.read_uploads(self._job_ids)  # by stored job
         lines = self._lines.find(self._users, self._job_ids)
-        media = self._find_media(lines.media, {digest for job in theirs for digest in job.uploads})
-        others_uploads = {digest for job in stored if job.id not in self._job_ids for digest in job.uploads}
-        shared = [file for file, digest in media.items() if file in lines.media_of_other_requests or digest in others_uploads]
+        media = self._find_media(lines.media, {digest for digests in uploads.values() for digest in digests})
+        shared = [
+            file for file, digest in media.items() if file in lines.media_of_other_requests or uses.is_used_beside(digest, self._job_ids)
+        ]
         return FoundData(
-            jobs=[job.id for job in theirs],
+            jobs=list(uploads),
             files=[file for file in media if file not in shared],
             webhooks=sum(job in self._job_ids for job in self._records.read_events().values()),
-            derived=len(theirs) - len(named),
+            derived=len(uploads.keys() - named),
             lines=lines,
             shared_files=shared,
         )

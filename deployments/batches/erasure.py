@@ -63,7 +63,7 @@ class LineEraser:
         for batch in self._records.read_batches():
             numbers = lines_by_input_file.get(batch.input_file, set())
             lines_by_result_file |= dict.fromkeys(filter(None, (batch.output_file, batch.error_file)), numbers)
-            if rows := self._find_rows(batch, numbers, job_ids):
+            if batch.has_lines and (rows := self._find_rows(batch, numbers, job_ids)):
                 found.rows[batch.id] = rows
         for file in files:
             if file.purpose == BATCH_OUTPUT_PURPOSE and (

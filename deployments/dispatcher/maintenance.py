@@ -7,6 +7,7 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
 from aiprod_components.errors import StorageFullError, StoreRefusedError
 from aiprod_components.kernels.freed_memory import return_freed_memory
@@ -19,6 +20,7 @@ from deployments.dispatcher.telemetry import DispatcherTelemetry
 from deployments.dispatcher.webhooks import WebhookDeliverer
 from deployments.head.cluster import Cluster
 from deployments.jobs.db.threads import in_database_thread
+from deployments.jobs.inputs import index_earlier_jobs
 from deployments.outgoing import Outgoing
 from deployments.results.erasure import Eraser
 from deployments.storage.stores import Storage
@@ -141,6 +143,8 @@ class Maintenance:
         self.empty_database_log()
         if (backups := self._storage.database.backups) is not None:
             backups.sweep()
+        with suppress(StorageFullError):
+            index_earlier_jobs(self._storage.database)
         return_freed_memory()  # or each thread's arena of malloc would keep the most that it has ever held
 
     def empty_database_log(self) -> None:

@@ -25,6 +25,7 @@ from aiprod_components.errors import IdempotencyError, QueueFullError, QuotaErro
 from deployments.config.settings import QueueArgs
 from deployments.jobs.db.clock import Clock
 from deployments.jobs.db.database import Upsert
+from deployments.jobs.inputs import add_inputs
 from deployments.jobs.records import QUEUED, Job, NewJob
 from deployments.jobs.tables import NEVER, awaited_videos, is_claimed, is_interactive, is_queued, jobs, spending, tenants
 from deployments.jobs.tenants import NEXT_TIME
@@ -71,7 +72,7 @@ DELETE_OLD_SPENDING = delete(spending).where(_own, spending.c.hour <= bindparam(
 SUM_SPENDING = select(func.sum(spending.c.cost)).where(_own, _is_recent)
 # The current time, and the tenant's own quota if it has one.
 QUOTA = select(Clock(), select(tenants.c.max_cost_per_day).where(tenants.c.tenant == bindparam("tenant")).scalar_subquery())
-ADD_JOB = insert(jobs).returning(*JOB_COLUMNS)
+ADD_JOB = insert(jobs).values(inputs_indexed=True).returning(*JOB_COLUMNS)
 
 
 class QueueCapacity:
@@ -124,7 +125,9 @@ def admit(connection: Connection, job: NewJob, *, limits: QueueArgs, capacity: Q
     del values["awaited"]
     if job.awaited:
         connection.execute(insert(awaited_videos), [{"job": job.id, **each._asdict()} for each in job.awaited])
-    return Job(*connection.execute(ADD_JOB, values).one()), False
+    created = Job(*connection.execute(ADD_JOB, values).one())
+    add_inputs(connection, [created])
+    return created, False
 
 
 def check_quota(connection: Connection, tenant: str, cost: float, *, limits: QueueArgs) -> None:

@@ -14,6 +14,7 @@ from deployments.jobs.db import notifications
 from deployments.jobs.db.announcer import Announcer
 from deployments.jobs.db.clock import Clock
 from deployments.jobs.db.database import Database
+from deployments.jobs.inputs import add_inputs
 from deployments.jobs.records import FINAL, AwaitedVideo, Job
 from deployments.jobs.tables import awaited_videos, is_queued, jobs
 from deployments.jobs.transitions import build_update, run_update
@@ -52,8 +53,9 @@ class AwaitedVideos:
         unchanged = and_(jobs.c.id == job.id, jobs.c.version == job.version, is_queued)
         values = {"record": record, "shown": shown, **({"not_before": Clock()} if is_last else {})}
         with self._database.write() as connection:
-            if not run_update(connection, build_update(unchanged, values)):
+            if not (changed := run_update(connection, build_update(unchanged, values))):
                 return False
+            add_inputs(connection, changed)
             connection.execute(delete(awaited_videos).where(_rows.job == job.id, tuple_(_rows.source, _rows.kind).in_(arrived)))
         self._to_watchers.announce([job.id])
         self._to_dispatchers.announce([""])

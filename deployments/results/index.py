@@ -18,6 +18,7 @@ from sqlalchemy import ColumnElement, Connection, and_, bindparam, delete, exist
 
 from deployments.jobs.db.clock import Clock
 from deployments.jobs.db.database import Database, Upsert
+from deployments.jobs.db.index_hints import LAST_CHARACTER
 from deployments.jobs.leftovers import Leftovers
 from deployments.jobs.records import Claim
 from deployments.jobs.tables import cached_bytes, jobs, kept_steps, owns_result
@@ -26,7 +27,6 @@ from deployments.storage.artifacts import job_folder, state_key, step_key
 
 # Results under this prefix of the artifact store may have several owners. Any other result is in the folder of its one job.
 STEPS_PREFIX = "steps/"
-LAST_CHARACTER = "\U0010ffff"  # the last Unicode character: keys that start with a prefix sort below prefix + LAST_CHARACTER
 # A result without an owner is kept for this long after its last use.
 # During an upgrade, an older release of AIPROD may be reading the result, and such a release records no owners.
 IN_USE_SECONDS = 600.0
@@ -204,12 +204,18 @@ class ResultIndex:
 
     def drop_ownerless(self, limit: int) -> list[str]:
         """Drop at most `limit` unused results that no job owns."""
-        return self._drop_oldest(_is_ownerless, limit, enough_bytes=float("inf"))
+        return self._drop_rare(_is_ownerless, limit)
 
     def drop_ownerless_in(self, scope: str, limit: int) -> list[str]:
         """Drop at most `limit` of a scope's results that no job owns, even if an older release has just used them."""
-        which = and_(kept_steps.c.scope == scope, _has_prefix(STEPS_PREFIX), ~_has_owner)
-        return self._drop_oldest(which, limit, enough_bytes=float("inf"))
+        which = and_(_has_prefix(f"{STEPS_PREFIX}{scope}/"), ~_has_owner)
+        return self._drop_rare(which, limit)
+
+    def _drop_rare(self, which: ColumnElement[bool], limit: int) -> list[str]:
+        """Drop results that only a search of the whole index finds. Writers do not wait for that search."""
+        with self._database.read() as connection:
+            found = connection.scalars(select(kept_steps.c.location).where(which).limit(limit), {"idle_seconds": IN_USE_SECONDS}).all()
+        return self._drop_oldest(and_(kept_steps.c.location.in_(found), which), limit, enough_bytes=float("inf")) if found else []
 
     def _drop_oldest(self, which: ColumnElement[bool], limit: int, *, enough_bytes: float) -> list[str]:
         oldest = select(kept_steps.c.location, kept_steps.c.bytes).where(which).order_by(kept_steps.c.used_at).limit(limit)

@@ -65,7 +65,8 @@ def erase(
     erasure.erase(found)
     _clear_database_files(storage)
     err.say(f"erased {target}")
-    _report_unknown(storage)
+    if not users:  # it lists the whole store
+        _report_unknown(storage)
 
 
 def _count(found: "FoundData", *, keys: int | None) -> dict[str, int]:

@@ -6,11 +6,14 @@ import shutil
 from dataclasses import replace
 
 import pytest
-from sqlalchemy import select
+from sqlalchemy import delete as delete_rows
+from sqlalchemy import event, select, update
 
 from deployments.erasure import Erasure
+from deployments.jobs import personal_data
+from deployments.jobs.inputs import index_earlier_jobs
 from deployments.jobs.records import Claim
-from deployments.jobs.tables import metadata
+from deployments.jobs.tables import job_inputs, jobs, metadata
 from deployments.results.erasure import Eraser
 from deployments.results.index import CachedResult, Key, ResultIndex, Role, tenant_scope
 from deployments.storage.artifacts import ArtifactStore, step_key
@@ -100,6 +103,47 @@ def test_an_end_users_uploaded_file_goes_unless_another_uses_it_too(site):
     said = run_erase(site.storage, "ada", "--user", "anna", "--yes").stderr
     assert [file["id"] for file in ada.get("/v1/files").json()["data"]] == [logo]
     assert f"{logo} stays" in said and "end user Anna stays" in said
+
+
+@pytest.mark.parametrize("is_swept", [False, True])
+def test_the_derived_jobs_and_shared_files_of_an_earlier_release_are_found(site, is_swept):
+    ada = site.client_of("ada")
+    logo = ada.post("/v1/files", data={"purpose": "user_data"}, files={"file": picture()}).json()["id"]
+    source, other = (
+        ada.post("/v1/videos", json={**SMALL, "user": user, "input_reference": {"file_id": logo}}).json()["id"] for user in ("anna", "bob")
+    )
+    site.queued(remixed_from=site.queued(remixed_from=source))
+    with site.storage.database.write() as connection:  # as that release has stored them
+        connection.execute(delete_rows(job_inputs))
+        connection.execute(update(jobs).values(inputs_indexed=None))
+    if is_swept:
+        index_earlier_jobs(site.storage.database)
+        assert "job_inputs" in tables_with(site.storage, other)
+    erasure = Erasure(site.storage, "ada", ["anna"])
+    erasure.erase(found := erasure.survey())
+    assert site.listed() == {other} and found.shared_files == [logo]
+    assert "job_inputs" not in tables_with(site.storage, source)
+
+
+def test_usage_records_are_changed_in_short_transactions(site, monkeypatch):
+    monkeypatch.setattr(personal_data, "ROWS_AT_ONCE", 2)
+    for _ in range(3):
+        site.failed(end_user="anna", shown={"prompt": "a ball", "metadata": {"order": "7"}})
+    changed = [0]
+
+    def count(connection, cursor, statement, *rest):
+        if statement.startswith(("UPDATE ended_jobs", "DELETE FROM ended_metadata")):
+            changed[-1] += cursor.rowcount
+
+    listeners = {"after_cursor_execute": count, "commit": lambda connection: changed.append(0)}
+    for name, listener in listeners.items():
+        event.listen(site.storage.database.engine, name, listener)
+    try:
+        run_erase(site.storage, "ada", "--user", "anna", "--yes")
+    finally:
+        for name, listener in listeners.items():
+            event.remove(site.storage.database.engine, name, listener)
+    assert [rows for rows in changed if rows] == [2, 1, 2, 1]
 
 
 @postgresql_is_slow
