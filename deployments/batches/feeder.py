@@ -30,10 +30,13 @@ POLL_SECONDS = 1.0  # interval at which live batches are read from the database
 class Feeder:
     """Feeds the live batches. While any of their jobs are queued, it calls `announce` so that the dispatcher claims them."""
 
-    def __init__(self, args: ApiArgs, loaded: LoadedFamilies, storage: Storage, announce: Callable[[], None]) -> None:
+    def __init__(
+        self, args: ApiArgs, loaded: LoadedFamilies, storage: Storage, announce: Callable[[], None], is_clock_ahead: Callable[[], bool]
+    ) -> None:
         self.is_paused = False
         self._storage = storage
         self._announce = announce
+        self._is_clock_ahead = is_clock_ahead  # whether the database's clock has jumped, so that no deadline counts
         self._checks_frames = args.checks_frames  # whether frames must pass moderation before they are shown
         self._submitter = LineSubmitter(args, loaded, storage)
         self._wake = asyncio.Event()
@@ -76,15 +79,17 @@ class Feeder:
         self._submitter.keep_only({live.batch.id for live in found})
         if any(live.queued for live in found):
             self._announce()
+        expires_batches = any(live.is_late for live in found) and not await in_database_thread(self._is_clock_ahead)
         for live in found:
             batch = live.batch
-            if batch.outcome is not None or live.is_late:  # the batch is ending, or its deadline has passed
+            has_expired = live.is_late and expires_batches
+            if batch.outcome is not None or has_expired:
                 self._submit_queue.cancel(batch)
             elif self._submitter.is_due(live) and live.queued <= MAX_QUEUED_PER_BATCH // 2:
                 self._submit_queue.start(batch, [partial(self._submitter.submit, batch, MAX_QUEUED_PER_BATCH - live.queued)])
-            self._finish_queue.start(batch, self._endings(live))
+            self._finish_queue.start(batch, self._endings(live, has_expired=has_expired))
 
-    def _endings(self, live: LiveBatch) -> list[Action]:
+    def _endings(self, live: LiveBatch, *, has_expired: bool) -> list[Action]:
         """Return the actions that are due to end a batch, or some of its lines."""
         batch = live.batch
         storage = self._storage
@@ -96,7 +101,7 @@ class Feeder:
             due.append(partial(in_database_thread, storage.database.run_deletion, self._cancel_jobs, batch))
             if live.next_retry_at is not None:
                 due.append(partial(in_database_thread, self._end_deferred, batch))
-        elif live.is_late:
+        elif has_expired:
             due.append(partial(in_database_thread, storage.batches.stop, batch.id, EXPIRED))
         return [*due, partial(in_database_thread, self._collect, batch)] if live.over else due
 

@@ -32,6 +32,7 @@ from deployments.config.families import LoadedFamilies
 from deployments.config.settings import ApiArgs
 from deployments.failures import is_transient, requested_pause
 from deployments.jobs.batches import Batch, Deferral, LiveBatch, Obstacle, PendingLine
+from deployments.jobs.db.clock import is_due
 from deployments.jobs.db.threads import in_database_thread
 from deployments.jobs.records import FAILED
 from deployments.outgoing import host_of
@@ -181,7 +182,7 @@ class LineSubmitter:
         now = await in_database_thread(self._batches.now)
         for host in hosts:
             failing = batch.failing_hosts[host]
-            if failing["paused_until"] > now:
+            if not is_due(failing["paused_until"], now):
                 return Deferral(host, failing["paused_until"], line.tries, failing["obstacle"])
         return None
 

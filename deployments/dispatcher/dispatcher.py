@@ -87,7 +87,9 @@ class Dispatcher(UnhealthyAfterShutdown):
         self._ingress = cluster.peer(INGRESS)  # a handle to the ingress, to tell it about ended jobs
         self._notices = JobNotifier(self._tell_ingresses, about="ended jobs")
         self._maintenance = Maintenance(args, self.storage, self._telemetry, cluster=cluster, stages=self._stages)
-        self._feeder = Feeder(args, loaded, self.storage, self._wake_claims)  # turns the lines of batches into jobs
+        self._feeder = Feeder(
+            args, loaded, self.storage, self._wake_claims, self._maintenance.clock.is_ahead
+        )  # turns the lines of batches into jobs
         self._delivery = InputDelivery(InputVideos(self.storage, loaded.families, args.checks_frames))
         self._job_ended = asyncio.Event()
         self._claims = ClaimLoop(

@@ -4,6 +4,7 @@ The tasks requeue abandoned jobs, delete expired data, deliver webhooks, record 
 """
 
 import asyncio
+import math
 import time
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -58,7 +59,7 @@ class Maintenance:
         self._telemetry = telemetry
         self._stages = stages
         self._eraser = Eraser(storage)
-        self._clock = ClockWatch(storage.leftovers.read_clock)
+        self.clock = ClockWatch(storage.database, storage.leftovers.read_clock)
         self._revocations = storage.revocations
         self._revocations_paused_until = 0.0
         families = [family.name for family in args.families]
@@ -68,6 +69,7 @@ class Maintenance:
         # Publishing has its own thread, because it blocks while Ray's head is down.
         self._publishing = ThreadPoolExecutor(1, "live-work")
         self._had_database_outage = False  # whether the last `reap` failed to reach the database
+        self._clock_offset = math.inf  # of the database's clock from the monotonic one, at the last `reap`
         # The dispatcher keeps these two attributes up to date.
         self.config = DispatcherConfig()
         self.is_draining = False  # whether `aiprod drain` has told the dispatcher to claim no more jobs
@@ -87,18 +89,22 @@ class Maintenance:
 
     async def reap(self) -> None:
         """Take back the jobs of dispatchers whose leases have expired."""
-        # After a database outage, perhaps no dispatcher could renew its leases. Wait until the database answers a
-        # query, and then give the dispatchers one lease period to renew them.
-        if self._had_database_outage:
-            await in_database_thread(self._storage.jobs.counts)
-            await asyncio.sleep(self.config.lease_seconds)
-        self._had_database_outage = True  # stays set if the next line raises
+        had_outage = self._had_database_outage
+        self._had_database_outage = True  # stays set if one of the next lines raises
+        lease_seconds = self.config.lease_seconds
+        earlier_offset = self._clock_offset
+        self._clock_offset = await in_database_thread(self._storage.leftovers.read_clock) - time.monotonic()
+        # During a database outage, perhaps no dispatcher could renew its leases. A step of the clock ends them all early.
+        # In both cases, give the dispatchers one lease period to renew them.
+        if had_outage or self._clock_offset - earlier_offset > lease_seconds / 3:
+            await asyncio.sleep(lease_seconds)
+        await in_database_thread(self._storage.jobs.shorten_leases, lease_seconds)
         self._telemetry.reaped(await in_database_thread(self._storage.jobs.reap, self.config.max_attempts))
         self._had_database_outage = False
 
     async def fail_stranded(self) -> None:
         """Fail the queued jobs that no dispatcher has been able to take for too long."""
-        if not self.is_draining and not await in_database_thread(self._clock.is_ahead):
+        if not self.is_draining and not await in_database_thread(self.clock.is_ahead):
             self._telemetry.stranded(await in_store_thread(self._stranded.fail_overdue, self._stages.now, self.config, seconds=None))
             self._telemetry.create_stranded_series(self._stranded.unserved)
 
@@ -128,12 +134,13 @@ class Maintenance:
 
     async def clear(self) -> None:
         """Remove what batches have left, and files that no row names: a process died between the two, or a step's report was lost."""
-        if not await in_database_thread(self._clock.is_ahead):
+        if not await in_database_thread(self.clock.is_ahead):
             await in_store_thread(self._eraser.delete_orphans, seconds=None)
 
     def _sweep(self) -> None:
         self._storage.database.check_identity()
-        if self._clock.is_ahead():
+        if self.clock.is_ahead():
+            self._eraser.evict(max_bytes=self._args.cache.max_bytes)
             self.empty_database_log()
             return
         self._eraser.sweep(max_bytes=self._args.cache.max_bytes)  # first: on a full disk it frees space for the others' writes
@@ -144,6 +151,7 @@ class Maintenance:
         if (backups := self._storage.database.backups) is not None:
             backups.sweep()
         with suppress(StorageFullError):
+            self._storage.outbox.redate()
             index_earlier_jobs(self._storage.database)
         return_freed_memory()  # or each thread's arena of malloc would keep the most that it has ever held
 

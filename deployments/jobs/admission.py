@@ -28,7 +28,7 @@ from deployments.jobs.db.database import Upsert
 from deployments.jobs.inputs import add_inputs
 from deployments.jobs.records import QUEUED, Job, NewJob
 from deployments.jobs.tables import NEVER, awaited_videos, is_claimed, is_interactive, is_queued, jobs, spending, tenants
-from deployments.jobs.tenants import NEXT_TIME
+from deployments.jobs.tenants import NEXT_TIME, keep_queue_order
 from deployments.jobs.transitions import JOB_COLUMNS
 from deployments.scheduling.job_priority import JobClass
 
@@ -49,7 +49,7 @@ INITIAL_VALUES: dict[str, Any] = {"status": QUEUED, "attempt": 0, "lost": 0, "be
 ADD_TO_TENANT = Upsert(
     tenants,
     lambda new: {**NEXT_TIME, "live_bound": tenants.c.live_bound + 1},
-    returning=(tenants.c.last_created_at, tenants.c.live_bound, tenants.c.max_queued, tenants.c.max_cost_per_day),
+    returning=(tenants.c.last_created_at, tenants.c.clock_step, tenants.c.live_bound, tenants.c.max_queued, tenants.c.max_cost_per_day),
     last_created_at=Clock(),
 )
 # Count interactive jobs, which are the jobs that belong to no batch. COUNT_ALL counts the queued jobs of all tenants.
@@ -106,6 +106,7 @@ class QueueCapacity:
 def admit(connection: Connection, job: NewJob, *, limits: QueueArgs, capacity: QueueCapacity) -> tuple[Job, bool]:
     """Create a job. Return it, and whether it existed before. Raises IdempotencyError, QueueFullError or QuotaError."""
     own = ADD_TO_TENANT(connection, {"tenant": job.tenant}).one()
+    keep_queue_order(connection, job.tenant, own.clock_step)
     if job.idempotency_key is not None and (known := find_by_key(connection, job.tenant, job.idempotency_key, job.body_hash)) is not None:
         return known, True
     if job.job_class is JobClass.INTERACTIVE:

@@ -20,10 +20,10 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, fields, replace
 from typing import Any, Self, TypedDict
 
-from sqlalchemy import ColumnElement, Connection, and_, bindparam, delete, func, insert, or_, select, update
+from sqlalchemy import ColumnElement, Connection, Double, and_, bindparam, delete, func, insert, or_, select, update
 
 from aiprod_components.errors import ConflictError, IdempotencyError, InvalidRequestError, NotFoundError, QueueFullError, Subcode, shown
-from deployments.jobs.db.clock import Clock
+from deployments.jobs.db.clock import Clock, is_due
 from deployments.jobs.db.database import Database
 from deployments.jobs.files import BATCH_INPUT_PURPOSE, MONTH, FileStore, find_file
 from deployments.jobs.pages import has_id_prefix, read_page
@@ -149,7 +149,7 @@ class LiveBatch:
 
     @property
     def has_due_lines(self) -> bool:
-        is_retry_due = self.next_retry_at is not None and self.next_retry_at <= self.now
+        is_retry_due = self.next_retry_at is not None and is_due(self.next_retry_at, self.now)
         return is_retry_due or self.batch.taken < self.batch.total
 
 
@@ -213,7 +213,7 @@ LIVE = select(*BATCH, Clock(), *_counts, _next_retry.scalar_subquery()).where(is
 OPEN = select(*PENDING_LINE, _is_over).select_from(_with_jobs).where(_of_batch, _is_open)
 DUE = (
     select(*DEFERRED_LINE)
-    .where(_of_batch, batch_lines.c.retry_at <= bindparam("now"))
+    .where(_of_batch, batch_lines.c.retry_at.is_not(None), is_due(batch_lines.c.retry_at, bindparam("now", type_=Double)))
     .order_by(batch_lines.c.retry_at, batch_lines.c.tries)  # so a dead URL is not always the first to try its host
     .limit(bindparam("most"))
 )

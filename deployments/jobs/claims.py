@@ -45,7 +45,7 @@ from sqlalchemy import (
 from sqlalchemy.sql.dml import ReturningUpdate
 
 from deployments.config.settings import QueueArgs
-from deployments.jobs.db.clock import MAX_SECONDS_AHEAD, Clock, later_of
+from deployments.jobs.db.clock import Clock, later_of
 from deployments.jobs.db.database import Upsert
 from deployments.jobs.records import IN_PROGRESS, Job
 from deployments.jobs.tables import (
@@ -309,7 +309,7 @@ def _runnable(tenant: Any, family: Any, job_class: JobClass, missing: frozenset[
 
 def _is_due() -> ColumnElement[bool]:
     """Return the condition that a queued job need not wait. Only a retry waits for a time, so the clock holds no new job."""
-    is_misdated = jobs.c.not_before > Clock() + MAX_SECONDS_AHEAD
+    is_misdated = jobs.c.requeued_at > Clock()  # the clock has stepped back since its wait began
     return and_(has_its_inputs, or_(jobs.c.attempt == 0, jobs.c.not_before <= Clock(), is_misdated))
 
 

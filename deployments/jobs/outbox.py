@@ -12,7 +12,7 @@ from typing import Any
 
 from sqlalchemy import Connection, Double, bindparam, delete, insert, select, update
 
-from deployments.jobs.db.clock import Clock
+from deployments.jobs.db.clock import MAX_SECONDS_AHEAD, Clock
 from deployments.jobs.db.database import Database
 from deployments.jobs.records import Job
 from deployments.jobs.tables import outbox
@@ -86,6 +86,12 @@ class Outbox:
                 due_at = None if tries >= give_up_after else Clock() + max(wait_after(tries), requested_pause)
                 change = update(outbox).where(outbox.c.id == id, outbox.c.tries == tries)  # unless another try has begun
                 connection.execute(change.values(due_at=due_at, error=error[:MAX_ERROR_CHARACTERS]))
+
+    def redate(self) -> None:
+        """Let the events be due that a wrong clock has put off for longer than any wait."""
+        latest = select(Clock() + MAX_SECONDS_AHEAD).scalar_subquery()  # once, for the index
+        with self._database.write(durable=False) as connection:
+            connection.execute(update(outbox).where(outbox.c.due_at > latest).values(due_at=Clock()))
 
     def given_up(self, limit: int = 100) -> list[Delivery]:
         """Return the newest events that were given up."""

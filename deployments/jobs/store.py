@@ -90,6 +90,9 @@ FINISH = build_ending_update(CLAIM_HOLDS, {"status": COMPLETED, "expires_at": _v
 FAIL = build_ending_update(CLAIM_HOLDS, FAILED_VALUES)
 # Claimed jobs whose dispatcher has not renewed its lease in time.
 LEASE_EXPIRED = select(jobs.c.id).where(is_claimed, jobs.c.lease_until < Clock()).with_for_update(skip_locked=True)
+# Cut leases to `seconds` if they are ten times as long. The factor spares the leases of a dispatcher with another config.
+_misdated = select(jobs.c.id).where(is_claimed, jobs.c.lease_until > Clock() + 10 * bindparam("seconds", type_=Double))
+SHORTEN_LEASES = update(jobs).where(jobs.c.id.in_(_misdated.with_for_update(skip_locked=True))).values(lease_until=_in_seconds)
 
 
 class JobStore:
@@ -308,6 +311,11 @@ class JobStore:
         """Count a lost worker, while the dispatcher keeps its claim. Clients see no change."""
         with self._database.write() as connection:
             connection.execute(update(jobs).where(CLAIM_HOLDS).values(lost=jobs.c.lost + 1), claim_parameters(claim))
+
+    def shorten_leases(self, lease_seconds: float) -> None:
+        """Cut the leases that a step back of the clock has lengthened, or a dead dispatcher would hold its jobs that much longer."""
+        with self._database.write(durable=False) as connection:
+            connection.execute(SHORTEN_LEASES, {"seconds": lease_seconds})
 
     def reap(self, max_attempts: int) -> list[Job]:
         """Requeue jobs whose lease has expired, or fail them as `worker_lost` after `max_attempts`. Return them.

@@ -6,15 +6,16 @@ This module also has the lock that makes a tenant create its jobs, batches and f
 import math
 from dataclasses import asdict, dataclass
 
-from sqlalchemy import Connection, case, select
+from sqlalchemy import Connection, case, select, update
 
 from aiprod_components.errors import ConfigError
 from deployments.jobs.db.clock import MAX_SECONDS_AHEAD, Clock, later_of
 from deployments.jobs.db.database import Database, Upsert
-from deployments.jobs.tables import api_keys, tenants
+from deployments.jobs.tables import api_keys, is_queued, jobs, tenants
 
 MAX_INTEGER = 2**31 - 1  # the largest value of an integer column
 MIN_GAP_SECONDS = 1e-6  # min seconds between the creation times of two rows of one tenant, so that no two are equal
+STEP_MARGIN_SECONDS = 1.0  # added to a step of the clock, since two readings within one statement may differ
 
 
 @dataclass(frozen=True)
@@ -34,10 +35,14 @@ PUT = Upsert(tenants, lambda new: {column.name: new[column.name] for column in T
 # The creation time of the tenant's next job, batch or file: now, but at least MIN_GAP_SECONDS after the previous creation.
 # `Clock()` is the database's current time, as an SQL expression.
 # So the order survives a step back of the clock. But one wrong reading must not date all later rows.
-_after_last = case((tenants.c.last_created_at < Clock() + MAX_SECONDS_AHEAD, tenants.c.last_created_at + MIN_GAP_SECONDS))
-NEXT_TIME = {"last_created_at": later_of(_after_last, Clock())}
+_last = tenants.c.last_created_at
+_is_plausible = _last < Clock() + MAX_SECONDS_AHEAD
+NEXT_TIME = {
+    "last_created_at": later_of(case((_is_plausible, _last + MIN_GAP_SECONDS)), Clock()),
+    "clock_step": case((~_is_plausible, _last - Clock() + STEP_MARGIN_SECONDS)),
+}
 # Lock the tenant's row in `tenants` by writing NEXT_TIME into it. A missing row is created with the current time.
-LOCK = Upsert(tenants, lambda new: NEXT_TIME, returning=(tenants.c.last_created_at,), last_created_at=Clock())
+LOCK = Upsert(tenants, lambda new: NEXT_TIME, returning=(_last, tenants.c.clock_step), last_created_at=Clock())
 # Tenants that an operator has stopped from running jobs.
 PAUSED_TENANTS = select(tenants.c.tenant).where(tenants.c.max_running == 0)
 
@@ -48,7 +53,15 @@ def lock_tenant(connection: Connection, tenant: str) -> float:
     With the lock, two concurrent requests cannot both pass a limit that has room for only one. With rising creation
     times, a new row always sorts after the existing rows, so a client that lists them page by page misses none.
     """
-    return LOCK(connection, {"tenant": tenant}).scalar_one()
+    created_at, clock_step = LOCK(connection, {"tenant": tenant}).one()
+    keep_queue_order(connection, tenant, clock_step)
+    return created_at
+
+
+def keep_queue_order(connection: Connection, tenant: str, clock_step: float | None) -> None:
+    """If NEXT_TIME has followed the clock back, move the tenant's queued jobs back as far, so that new jobs do not overtake them."""
+    if clock_step is not None:
+        connection.execute(update(jobs).where(is_queued, jobs.c.tenant == tenant).values(rank=jobs.c.rank - clock_step))
 
 
 class TenantStore:

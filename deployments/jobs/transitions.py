@@ -26,7 +26,14 @@ COLUMNS = {"receipts": "stages", "workers_lost": "lost"}  # maps a field of `Job
 JOB_COLUMNS = [jobs.c[COLUMNS.get(field.name, field.name)].label(field.name) for field in fields(Job)]
 # The values for a job that goes back to the queue. `begun` says whether a stage has started in the current attempt.
 # The job keeps the receipts of its finished steps, because those steps need not run again.
-REQUEUED_VALUES: dict[str, Any] = {"status": QUEUED, "owner": None, "lease_until": None, "begun": False, "progress": {}}
+REQUEUED_VALUES: dict[str, Any] = {
+    "status": QUEUED,
+    "owner": None,
+    "lease_until": None,
+    "begun": False,
+    "progress": {},
+    "requeued_at": Clock(),
+}
 # The condition that a claim still holds. Its parameters come from `claim_parameters`. They are not named like their
 # columns, because SQLAlchemy reserves those names for the values that an UPDATE sets.
 CLAIM_HOLDS = and_(

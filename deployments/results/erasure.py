@@ -77,10 +77,14 @@ class Eraser:
         while True:
             if expired := self._take_expired(stuck):
                 stuck |= self._try_to_erase(expired)
-            surplus = self._storage.database.run_deletion(self._index.drop_surplus, max_bytes, ROWS_AT_ONCE)
-            self._storage.artifacts.delete(*surplus)
-            if not (expired or surplus) or len(stuck) >= ROWS_AT_ONCE:  # then the store refuses all deletions
+            self.evict(max_bytes=max_bytes)
+            if not expired or len(stuck) >= ROWS_AT_ONCE:  # then the store refuses all deletions
                 return
+
+    def evict(self, *, max_bytes: int) -> None:
+        """Remove results until the result cache is small enough."""
+        while surplus := self._storage.database.run_deletion(self._index.drop_surplus, max_bytes, ROWS_AT_ONCE):
+            self._storage.artifacts.delete(*surplus)
 
     def _take_expired(self, stuck: set[str]) -> list[str]:
         jobs = self._storage.jobs

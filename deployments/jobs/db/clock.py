@@ -29,6 +29,11 @@ def _postgresql(element: Clock, compiler: Any, **options: Any) -> str:
     return "CAST(extract(epoch FROM clock_timestamp()) AS DOUBLE PRECISION)"
 
 
+def is_due(due_at: Any, now: Any) -> Any:
+    """Return whether a wait is over, or ends so late that a wrong clock has dated it. Takes numbers or SQL expressions."""
+    return (due_at <= now) | (due_at > now + MAX_SECONDS_AHEAD)
+
+
 def later_of(one: ColumnElement[float], other: ColumnElement[float]) -> ColumnElement[float]:
     """Return an SQL expression for the later of two times. If `one` is null, the result is `other`."""
     return case((one > other, one), else_=other)

@@ -1,11 +1,13 @@
 """A batch waits for what can pass, says why, and neither plans nor fetches again meanwhile."""
 
+import time
 from contextlib import AsyncExitStack
 
 import pytest
 
 from aiprod_components import errors
 from deployments.batches import pauses
+from deployments.dispatcher.clock_watch import ClockWatch
 from deployments.failures import FAILURES, Failure
 from deployments.jobs import tables
 from deployments.jobs.store import JobStore
@@ -16,6 +18,7 @@ from tests.support.bodies import picture
 from tests.support.deployments.batches.fixtures import SMALL, line, on_both_databases, pass_time, until
 from tests.support.deployments.listening import saying, serving
 
+YEAR = 365 * 86_400
 PICTURE = saying(picture())
 BUSY = saying(status="503 Busy")
 
@@ -90,6 +93,21 @@ def test_a_batch_plans_nothing_on_a_full_disk_and_says_so_when_it_expires(world,
     batch, _, (result,) = world.ended(batch)
     assert (batch.status, batch.obstacle["code"], plans) == ("expired", "storage_full", [])
     assert "7 bytes" in result["error"]["message"]
+
+
+def test_no_batch_expires_while_the_clock_has_jumped_ahead(world):
+    ClockWatch(world.storage.database, lambda: time.time() - YEAR).is_ahead()  # the reading before the jump
+    batch = world.send([line("a")])
+    pass_time(world, tables.batches, "deadline", YEAR)
+    world.start_dispatcher()
+    assert world.ended(batch)[0].status == "completed"
+
+
+def test_a_step_back_of_the_clock_does_not_prolong_the_pause_of_a_host(world, host, monkeypatch):
+    host.replies = [saying(status="429 Slow Down"), PICTURE]
+    monkeypatch.setattr(pauses, "media_pause", lambda *_: YEAR)  # as the pause seems after the step
+    world.start_dispatcher()
+    assert world.ended(world.send([host.line("a")]))[0].request_counts.completed == 1
 
 
 def test_no_transient_error_fails_a_line(world, monkeypatch):

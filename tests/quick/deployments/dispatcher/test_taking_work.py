@@ -1,6 +1,7 @@
 """A dispatcher takes only jobs that its cluster can do, and waits for neither the head nor the database without a limit."""
 
 import asyncio
+import time
 
 import pytest
 
@@ -145,16 +146,16 @@ def test_after_the_database_was_away_others_get_time_to_renew_their_leases(args,
         stages.cluster.draining = True
         async with working(args, stages, monkeypatch, lease_seconds=600) as dispatcher:
             jobs, calls = dispatcher.storage.jobs, []
-            reap, counts = jobs.reap, jobs.counts
+            reap = jobs.reap
 
             def away(_):
                 monkeypatch.setattr(jobs, "reap", reap)
                 jobs.create(new_job(1))
                 jobs.claim("another dispatcher", -1, ["miniature"])
+                monkeypatch.setattr(dispatcher.storage.leftovers, "read_clock", lambda: calls.append(1) or time.time())
                 raise DatabaseUnavailableError("away")
 
             monkeypatch.setattr(jobs, "reap", away)
-            monkeypatch.setattr(jobs, "counts", lambda: calls.append(counts()))
             await until(lambda: calls)
             await asyncio.sleep(0.2)
             return jobs.get(new_job(1).id).status

@@ -6,10 +6,12 @@ import pytest
 from sqlalchemy import update
 
 from aiprod_components.errors import QuotaError
+from deployments.jobs.files import FileStore
+from deployments.jobs.outbox import Outbox
 from deployments.jobs.records import Claim
-from deployments.jobs.tables import spending, tenants
+from deployments.jobs.tables import outbox, spending, tenants
 from deployments.jobs.tenants import Tenant, TenantStore
-from tests.support.deployments.jobs.samples import LOST, claim, create, pass_time
+from tests.support.deployments.jobs.samples import FAMILIES, LEASE, LOST, claim, create, pass_time
 
 HOUR, YEAR = 3600, 365 * 86_400
 
@@ -20,10 +22,14 @@ def step_back(database, seconds):
         connection.execute(update(spending).values(hour=spending.c.hour + seconds // HOUR))
 
 
-def test_after_a_step_back_jobs_run_at_once_and_in_their_order(store, database):
+@pytest.mark.parametrize("seconds", [HOUR, YEAR])
+@pytest.mark.parametrize("uploads_first", [False, True])
+def test_after_a_step_back_jobs_run_at_once_and_in_their_order(store, database, seconds, uploads_first):
     first = create(store)
-    pass_time(database, first.id, -HOUR, "created_at", "not_before", "rank")
-    step_back(database, HOUR)
+    pass_time(database, first.id, -seconds, "created_at", "not_before", "rank")
+    step_back(database, seconds)
+    if uploads_first:
+        FileStore(database, max_bytes=1).check_room("ada")
     second = create(store)
     assert [claim(store).id, claim(store).id] == [first.id, second.id]
 
@@ -34,12 +40,22 @@ def test_one_reading_a_year_ahead_does_not_date_later_jobs(store, database):
     assert create(store).created_at == pytest.approx(time.time(), abs=HOUR)
 
 
-def test_a_retry_that_a_wrong_clock_has_put_off_for_a_year_runs(store, database):
+@pytest.mark.parametrize("seconds", [60, YEAR])
+def test_a_step_back_does_not_lengthen_the_wait_for_a_retry(store, database, seconds):
     create(store)
     lost = claim(store)
     store.retry(Claim.of(lost), LOST, max_attempts=3, delay=30.0)
-    pass_time(database, lost.id, -YEAR, "not_before")
+    assert store.claim("one", LEASE, FAMILIES) is None
+    pass_time(database, lost.id, -seconds, "not_before", "requeued_at")
     assert claim(store).id == lost.id
+
+
+def test_a_webhook_that_was_dated_a_year_ahead_is_sent(store, database):
+    store.cancel("ada", create(store, webhook_url="https://ada.example").id)
+    with database.write() as connection:
+        connection.execute(update(outbox).values(due_at=outbox.c.due_at + YEAR))
+    Outbox(database).redate()
+    assert len(Outbox(database).claim_deliveries(1, LEASE)) == 1
 
 
 def test_what_was_spent_a_year_ahead_does_not_use_the_quota_up_until_then(store, database):

@@ -52,10 +52,49 @@ def test_a_sweep_deletes_nothing_while_the_clock_has_jumped_ahead(jobs, monkeypa
     [([0, 60, 120], [False, False, False]), ([0, YEAR, YEAR, YEAR], [False, True, True, False]), ([0, -YEAR, 0], [False, False, False])],
     ids=["small steps", "a jump that stays", "one reading far behind"],
 )
-def test_a_jump_of_the_clock_is_believed_after_an_hour(steps, is_ahead):
+def test_a_jump_of_the_clock_is_believed_after_an_hour(database, steps, is_ahead):
     moments = [1500.0 * number for number in range(len(steps))]
-    watch = ClockWatch(map(sum, zip(moments, steps, strict=True)).__next__, read_monotonic=iter(moments).__next__)
+    watch = ClockWatch(database, map(sum, zip(moments, steps, strict=True)).__next__, read_monotonic=iter(moments).__next__)
     assert [watch.is_ahead() for _ in steps] == is_ahead
+
+
+@pytest.mark.parametrize(
+    ("readings", "is_ahead"),
+    [([0, 60], [False, False]), ([0, YEAR, 60], [False, True, False]), ([0, YEAR, YEAR + 60, YEAR + 3600], [False, True, True, False])],
+    ids=["a quick restart", "a jump that is corrected", "a jump that stays"],
+)
+def test_a_dispatcher_that_starts_compares_the_clock_with_the_last_ones_reading(database, readings, is_ahead):
+    assert [ClockWatch(database, iter([reading]).__next__).is_ahead() for reading in readings] == is_ahead
+
+
+def test_the_cache_keeps_its_limit_while_the_clock_is_doubted(jobs):
+    ClockWatch(jobs.storage.database, lambda: time.time() - YEAR).is_ahead()
+    results = jobs.make()
+    args = jobs.args.model_copy(update={"cache": jobs.args.cache.model_copy(update={"max_bytes": 0})})
+    assert jobs.stored(results)
+    asyncio.run(Maintenance(args, jobs.storage, DispatcherTelemetry("one"), cluster=RAY, stages=KnownStages({}, RAY)).sweep())
+    assert not jobs.stored(results)
+
+
+@pytest.mark.parametrize("step", [YEAR, -YEAR])
+def test_after_a_step_of_the_clock_a_lease_lasts_one_more_period(jobs, database, monkeypatch, step):
+    job = jobs.begin().job
+    readings = iter([0, step])
+    monkeypatch.setattr(jobs.storage.leftovers, "read_clock", lambda: time.time() + next(readings))
+    maintenance = Maintenance(jobs.args, jobs.storage, DispatcherTelemetry("one"), cluster=RAY, stages=KnownStages({}, RAY))
+    lease = maintenance.config.lease_seconds
+
+    async def renew(seconds):
+        """Stand in for the wait, in which the job's dispatcher renews its lease."""
+        jobs.storage.jobs.heartbeat([Claim.of(job)], lease)
+
+    monkeypatch.setattr(asyncio, "sleep", renew)
+    asyncio.run(maintenance.reap())
+    pass_time(database, job.id, step, "lease_until")
+    asyncio.run(maintenance.reap())
+    assert jobs.storage.jobs.is_held(Claim.of(job))
+    pass_time(database, job.id, 2 * lease, "lease_until")
+    assert [reaped.id for reaped in jobs.storage.jobs.reap(3)] == [job.id]
 
 
 @pytest.fixture
