@@ -53,9 +53,9 @@ def lock_tenant(connection: Connection, tenant: str) -> float:
     With the lock, two concurrent requests cannot both pass a limit that has room for only one. With rising creation
     times, a new row always sorts after the existing rows, so a client that lists them page by page misses none.
     """
-    created_at, clock_step = LOCK(connection, {"tenant": tenant}).one()
-    keep_queue_order(connection, tenant, clock_step)
-    return created_at
+    own = LOCK(connection, {"tenant": tenant}).one()
+    keep_queue_order(connection, tenant, own.clock_step)
+    return own.last_created_at
 
 
 def keep_queue_order(connection: Connection, tenant: str, clock_step: float | None) -> None:
