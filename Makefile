@@ -107,6 +107,7 @@ loadtest: $(DEVELOPMENT)  ## two minutes of traffic scaled to this machine: buil
 bench: $(DEVELOPMENT)  ## measure the speed on this machine, in several hours: benchmarks/README.md; SGLANG=PROGRAM measures that too
 	$(BIN)/python -m benchmarks.control_plane costs
 	$(BIN)/python -m benchmarks.control_plane queue
+	$(BIN)/python -m benchmarks.control_plane history
 	$(BIN)/python -m benchmarks.control_plane tenants
 	$(BIN)/python -m benchmarks.control_plane load
 	$(BIN)/python -m benchmarks.control_plane soak

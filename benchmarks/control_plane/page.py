@@ -15,6 +15,11 @@ from benchmarks.measuring import measured, read, table
 
 COSTS = "Medians of {repeats} rounds of {jobs}. {measured}\n\n"
 QUEUE = 'A "look" is one query that serves {watched} watchers. {measured}\n\n'
+HISTORY = """\
+Medians of {repeats} rounds, each of {requests} requests or one erasure. {measured}
+Other programs kept the machine busy (load average {load:.0f}), which lengthens the waits in the last two rows.
+
+"""
 TENANTS = """\
 Here {tenants} tenants each create one job after the other for {seconds:g} s, while {dispatchers} dispatchers claim them.
 Each commit that has written holds its locks for {delay} ms more, because PostgreSQL waits for a delayed standby.
@@ -51,6 +56,7 @@ def parts() -> dict[str, str]:
     return {
         "control_plane costs": _costs(costs),
         "control_plane queue": _queue(queue),
+        "control_plane history": _history(read("control_plane_history")),
         "control_plane tenants": _tenants(read("control_plane_tenants")),
         "control_plane load": _load(read("control_plane_load")),
         "control_plane soak": _soak(read("control_plane_soak")),
@@ -83,6 +89,19 @@ def _queue(result: Mapping[str, Any]) -> str:
         for length, times in lengths.items()
     ]
     return QUEUE.format(**result, measured=measured(result)) + table(("", "waiting", *kinds.values()), rows)
+
+
+def _history(result: Mapping[str, Any]) -> str:
+    cases = {f"{database}, {int(jobs):,} jobs": case for database, sizes in result["cases"].items() for jobs, case in sizes.items()}
+    first, *_ = cases.values()
+    rows = [(f"CPU of {name}", *(f"{case['milliseconds'][name]:.0f} ms" for case in cases.values())) for name in first["milliseconds"]]
+    in_seconds = {
+        "erasure": f"CPU of erasing an end user with {result['jobs_per_user']} jobs",
+        "slowest creation": "the slowest creation of a job during those erasures",
+        "slowest poll": f"the slowest of {result['polls']} polls after {result['reports']} abandoned reports",
+    }
+    rows += [(name, *(f"{case[key]:.2f} s" for case in cases.values())) for key, name in in_seconds.items()]
+    return HISTORY.format(**result, measured=measured(result)) + table(("", *cases), rows)
 
 
 def _tenants(result: Mapping[str, Any]) -> str:
