@@ -36,7 +36,7 @@ SERVICE = pb.DESCRIPTOR.services_by_name["VideoService"]
 HEALTH_RPC = "Health"  # the RPC of health checks, which have their own admission queue
 # RPCs that may wait for a long time before they send their first message. Admission control is told so, because it
 # counts a request as active until the response begins.
-BLOCKING_RPCS = ("CancelVideo", "GenerateImages", "StreamVideo", "CreateVideos", "FollowVideos")
+BLOCKING_RPCS = ("CancelVideo", "GenerateImages", "StreamVideo", "CreateVideos", "FollowVideos", "GetUsage")
 # The name that gRPC and Serve give to each kind of RPC. The key is (the client streams, the server streams).
 RPC_KINDS = {
     (False, False): "unary_unary",

@@ -28,8 +28,8 @@ from deployments.service.problems import problem_of
 # The paths of health checks, which have their own admission queue. Paths with /v1/ belong to the API, and never match.
 # This pattern and the next also match if the server runs below a path prefix.
 HEALTH_PATH = re.compile(r"(?!.*/v1/).*/(healthz|readyz|health)")
-# The paths of requests that may block for a long time, for example until a video is done.
-BLOCKING_PATH = re.compile(r"/v1/(videos/(sync|wait|[^/]+/(stream|cancel))|images/generations)$")
+# The paths of requests that may block for a long time, for example until a video is done or a report has had its turn.
+BLOCKING_PATH = re.compile(r"/v1/(videos/(sync|wait|[^/]+/(stream|cancel))|images/generations|analytics|usage)$")
 SERVE_PATHS = ("/-/healthz", "/-/routes")  # paths that Serve's proxy answers itself
 READ_AHEAD_BYTES = 2**16  # how much of a waiting request's body is read, to notice a disconnect
 

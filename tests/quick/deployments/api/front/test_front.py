@@ -25,6 +25,7 @@ from deployments.api.front.http import HttpFront
 from deployments.api.front_calls import FrontCalls
 from deployments.api.grpc.servicer import GrpcService
 from deployments.service.file_ranges import CHUNK_BYTES, FileRange
+from deployments.service.reports.query_queue import ReportQueue
 from testbed.servers.api import make_api
 from tests.support.deployments.api.grpc.serving import Ingress, health
 
@@ -304,6 +305,25 @@ def test_the_keys_of_a_tenant_share_its_turns_and_so_do_all_wrong_keys(server):
     assert first == second and len({first, other, ANONYMOUS}) == 3
     assert wrong == [ANONYMOUS] * 3
     assert len(server.handle.made) == 1
+
+
+@pytest.mark.parametrize("report", ["/v1/analytics", "/v1/usage"])
+def test_a_poll_does_not_wait_for_its_tenants_reports(server, monkeypatch, report):
+    waiting = []
+
+    async def wait_for_ever(*arguments, tenant):
+        waiting.append(tenant)
+        await asyncio.Event().wait()
+
+    async def run():
+        reports = [asyncio.create_task(server.get(report, server.key)) for _ in range(MAX_SLOTS_PER_TENANT)]
+        async with asyncio.timeout(30):
+            while len(waiting) < len(reports):
+                await asyncio.sleep(0.01)
+            return await server.get(f"/v1/videos/{server.video}", server.key)
+
+    monkeypatch.setattr(ReportQueue, "run", wait_for_ever)
+    assert asyncio.run(run()).status_code == 200
 
 
 def test_an_overloaded_tenant_is_refused_over_http_and_others_are_answered(server, monkeypatch):
