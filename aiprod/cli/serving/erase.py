@@ -65,7 +65,9 @@ def erase(
     erasure.erase(found)
     _clear_database_files(storage)
     err.say(f"erased {target}")
-    if not users:  # it lists the whole store
+    if users:  # a search for such files would list the whole store
+        err.say("if the database was ever restored from a backup, also run `aiprod storage prune`, for the files that are newer")
+    else:
         _report_unknown(storage)
 
 
