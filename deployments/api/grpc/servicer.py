@@ -315,7 +315,8 @@ class GrpcService:
     async def list_batches(self, request: pb.ListBatchesRequest, context: RayServegRPCContext) -> pb.ListBatchesResponse:
         caller = await self._caller(context, scope=READ, is_poll=True)
         limit = request.limit if request.HasField("limit") else DEFAULT_PAGE_SIZE
-        page = await self._service.batches.list(caller=caller, after=request.after or None, limit=limit)
+        prefix = request.id if request.HasField("id") else None
+        page = await self._service.batches.list(caller=caller, after=request.after or None, limit=limit, id=prefix)
         return to_message(page, pb.ListBatchesResponse)
 
     async def list_batch_results(self, request: pb.ListBatchResultsRequest, context: RayServegRPCContext) -> pb.ListBatchResultsResponse:

@@ -152,6 +152,8 @@ def test_a_model_is_found_by_another_spelling(client):
     [
         ("ListVideos", pb.ListVideosRequest(status=99), "status"),
         ("ListVideos", pb.ListVideosRequest(model=""), "model"),
+        ("ListVideos", pb.ListVideosRequest(id="video_"), "id"),
+        ("ListBatches", pb.ListBatchesRequest(id="batch_"), "id"),
         ("ListFiles", pb.ListFilesRequest(limit=0), "limit"),
         ("ListBatchResults", pb.ListBatchResultsRequest(after=-1), "after"),
         ("CreateLinks", pb.CreateLinksRequest(expires_in=0), "expires_in"),
