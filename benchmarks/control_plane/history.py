@@ -65,7 +65,7 @@ def main() -> None:
                     result[name] = _measure(client, args, options)
                 serve.delete(API)
     if not options.only:
-        facts = {"jobs_per_user": JOBS_PER_USER, "reports": REPORTS, "polls": POLLS, "load": psutil.getloadavg()[1], **vars(options)}
+        facts = {"jobs_per_user": JOBS_PER_USER, "reports": REPORTS, "polls": POLLS, **vars(options)}
         save("control_plane_history", {**facts, "cases": result}, packages=("ray", "sqlalchemy"))
 
 
@@ -77,12 +77,16 @@ def _measure(client: httpx2.Client, args: ApiArgs, options: Any) -> dict[int, di
     for numbers in (range(options.jobs // 10), range(options.jobs // 10, options.jobs)):
         _copy_job(database, original, numbers)
         rounds = [{name: _time_requests(client, path, options.requests) for name, path in REQUESTS.items()} for _ in range(options.repeats)]
-        erasures = [_time_erasure(client, args, next(users)) for _ in range(options.repeats)]
+        erasures = [_time_erasure(client, args, next(users), "--no-rewrite") for _ in range(options.repeats)]
+        slowest_poll = _time_polls_beside_reports(client)
+        rewriting, slowest_beside_rewrite = _time_erasure(client, args, next(users))
         result[numbers.stop] = {
             "milliseconds": {name: statistics.median(each[name] for each in rounds) for name in REQUESTS},
             "erasure": statistics.median(cpu for cpu, _ in erasures),
             "slowest creation": max(slowest for _, slowest in erasures),
-            "slowest poll": _time_polls_beside_reports(client),
+            "slowest poll": slowest_poll,
+            "erasure with rewrite": rewriting,
+            "slowest creation with rewrite": slowest_beside_rewrite,
         }
         sys.stdout.write(f"{database.engine.name}, {numbers.stop}: {json.dumps(result[numbers.stop])}\n")
         sys.stdout.flush()
@@ -132,7 +136,7 @@ def _time_requests(client: httpx2.Client, path: str, requests: int) -> float:
     return round(1000 * (_cpu_seconds(INGRESS, "postgres") - before) / requests, 2)
 
 
-def _time_erasure(client: httpx2.Client, args: ApiArgs, user: str) -> tuple[float, float]:
+def _time_erasure(client: httpx2.Client, args: ApiArgs, user: str, *options: str) -> tuple[float, float]:
     """Return the CPU seconds of the command and of PostgreSQL, and the seconds of the slowest creation of a job meanwhile."""
     config = args.folder.with_suffix(".yaml")
     storage = {"families": [{"name": "miniature"}], "data": str(args.folder), "database": args.database}
@@ -145,9 +149,12 @@ def _time_erasure(client: httpx2.Client, args: ApiArgs, user: str) -> tuple[floa
     before = used()
     seconds = [0.0]
     with ThreadPoolExecutor(1) as thread:
-        erasing = thread.submit(subprocess.run, command, check=True, stdout=subprocess.DEVNULL)
+        erasing = thread.submit(subprocess.run, [*command, *options], check=True, stdout=subprocess.DEVNULL)
         while not erasing.done():
-            seconds.append(client.post("/v1/videos", json=new_video()).raise_for_status().elapsed.total_seconds())
+            answer = client.post("/v1/videos", json=new_video())
+            if answer.status_code != httpx2.codes.SERVICE_UNAVAILABLE or options:  # a rewrite may outlast the server's patience
+                answer.raise_for_status()
+            seconds.append(answer.elapsed.total_seconds())
             time.sleep(0.2)
     erasing.result()
     return round(used() - before, 2), round(max(seconds), 3)

@@ -17,7 +17,7 @@ COSTS = "Medians of {repeats} rounds of {jobs}. {measured}\n\n"
 QUEUE = 'A "look" is one query that serves {watched} watchers. {measured}\n\n'
 HISTORY = """\
 Medians of {repeats} rounds, each of {requests} requests or one erasure. {measured}
-Other programs kept the machine busy (load average {load:.0f}), which lengthens the waits in the last two rows.
+The rows with a rewrite are of one erasure. A creation that has waited ten seconds gets a 503.
 
 """
 TENANTS = """\
@@ -98,6 +98,8 @@ def _history(result: Mapping[str, Any]) -> str:
     in_seconds = {
         "erasure": f"CPU of erasing an end user with {result['jobs_per_user']} jobs",
         "slowest creation": "the slowest creation of a job during those erasures",
+        "erasure with rewrite": "CPU of such an erasure with a rewrite",
+        "slowest creation with rewrite": "the slowest creation meanwhile",
         "slowest poll": f"the slowest of {result['polls']} polls after {result['reports']} abandoned reports",
     }
     rows += [(name, *(f"{case[key]:.2f} s" for case in cases.values())) for key, name in in_seconds.items()]

@@ -28,6 +28,7 @@ def erase(
     users: Users = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Count, and change nothing.")] = False,
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask. Needed in a script.")] = False,
+    rewrite: Annotated[bool, typer.Option(help="Rewrite SQLite's file, so that no text stays in it. Writers wait meanwhile.")] = True,
     config: Config = DEFAULT_CONFIG,
     as_json: AsJson = False,
 ) -> None:
@@ -63,7 +64,7 @@ def erase(
     if not (yes or typer.confirm(f"Erase {target}? This cannot be undone.", err=True)):
         raise typer.Exit(FAILED)
     erasure.erase(found)
-    _clear_database_files(storage)
+    _clear_database_files(storage, rewrite=rewrite)
     err.say(f"erased {target}")
     if users:  # a search for such files would list the whole store
         err.say("if the database was ever restored from a backup, also run `aiprod storage prune`, for the files that are newer")
@@ -90,8 +91,10 @@ def _report_unknown(storage: "Storage") -> None:
         warn(f"warning: the store has {counts} whose owners the database does not know; `aiprod storage prune` deletes them")
 
 
-def _clear_database_files(storage: "Storage") -> None:
+def _clear_database_files(storage: "Storage", *, rewrite: bool) -> None:
     if storage.database.space is None:
         warn("PostgreSQL keeps deleted rows in its files until VACUUM FULL, and in its WAL until that is recycled")
-    else:
+    elif rewrite:
         storage.database.space.rewrite()
+    else:
+        warn("SQLite's files may keep copies of the erased texts; in a quiet hour, repeat this command without --no-rewrite")

@@ -4,6 +4,7 @@ import hashlib
 import json
 import shutil
 from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 from sqlalchemy import delete as delete_rows
@@ -11,6 +12,7 @@ from sqlalchemy import event, select, update
 
 from deployments.erasure import Erasure
 from deployments.jobs import personal_data
+from deployments.jobs.db.sqlite_space import SqliteSpace
 from deployments.jobs.inputs import index_earlier_jobs
 from deployments.jobs.records import Claim
 from deployments.jobs.tables import job_inputs, jobs, metadata
@@ -197,6 +199,15 @@ def test_an_interrupted_erasure_can_be_repeated(site, monkeypatch):
     assert run_erase(site.storage, "ada", "--user", "anna", "--yes").exit_code == 1
     assert run_erase(site.storage, "ada", "--user", "anna", "--yes").exit_code == 0
     assert site.listed() == set()
+
+
+def test_the_rewrite_can_be_left_to_a_later_command(tmp_path, monkeypatch):
+    storage = make_api(shutil.copytree(RELEASED / "5dccb85/data", tmp_path / "data")).storage
+    monkeypatch.setattr(SqliteSpace, "rewrite", rewrite := Mock())
+    deferred = run_erase(storage, "local", "--user", "anna", "--yes", "--no-rewrite")
+    assert (deferred.exit_code, rewrite.call_count) == (0, 0)
+    assert "repeat this command without --no-rewrite" in " ".join(deferred.stderr.split())
+    assert (run_erase(storage, "local", "--user", "anna", "--yes").exit_code, rewrite.call_count) == (0, 1)
 
 
 @pytest.mark.parametrize("release", ["5450b31", "0d5c9b2", "5dccb85"])
