@@ -97,4 +97,4 @@ def _clear_database_files(storage: "Storage", *, rewrite: bool) -> None:
     elif rewrite:
         storage.database.space.rewrite()
     else:
-        warn("SQLite's files may keep copies of the erased texts; in a quiet hour, repeat this command without --no-rewrite")
+        warn(f"SQLite's files may keep copies of the erased texts; in a quiet hour, run: {storage.database.space.rewrite_command}")

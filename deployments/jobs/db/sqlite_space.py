@@ -9,6 +9,7 @@ because the program that has filled the disk could take any space that is freed.
 import fcntl
 import math
 import os
+import shlex
 import sqlite3
 import threading
 import time
@@ -96,6 +97,11 @@ class SqliteSpace:
         if _size(self._log) and (space is None or space.free >= min(space.reserve, MAX_SPARE_BYTES)):
             self._truncate_log()
 
+    @property
+    def rewrite_command(self) -> str:
+        """The shell command that does what `rewrite` does."""
+        return f'sqlite3 {shlex.quote(str(self._file))} "VACUUM; PRAGMA wal_checkpoint(TRUNCATE)"'
+
     def rewrite(self) -> None:
         """Rewrite the database, and truncate its log. Writers wait meanwhile. Raises DatabaseUnavailableError.
 
@@ -114,7 +120,7 @@ class SqliteSpace:
                 break
             time.sleep(TRUNCATE_SECONDS)
         if problem is not None:
-            way_out = f'mend that, and run: sqlite3 {self._file} "VACUUM; PRAGMA wal_checkpoint(TRUNCATE)"'
+            way_out = f"mend that, and run: {self.rewrite_command}"
             raise DatabaseUnavailableError(
                 f"the rows are deleted, but their texts may remain in the database's files: {problem}; {way_out}"
             )

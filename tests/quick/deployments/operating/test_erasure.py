@@ -204,10 +204,9 @@ def test_an_interrupted_erasure_can_be_repeated(site, monkeypatch):
 def test_the_rewrite_can_be_left_to_a_later_command(tmp_path, monkeypatch):
     storage = make_api(shutil.copytree(RELEASED / "5dccb85/data", tmp_path / "data")).storage
     monkeypatch.setattr(SqliteSpace, "rewrite", rewrite := Mock())
-    deferred = run_erase(storage, "local", "--user", "anna", "--yes", "--no-rewrite")
-    assert (deferred.exit_code, rewrite.call_count) == (0, 0)
-    assert "repeat this command without --no-rewrite" in " ".join(deferred.stderr.split())
-    assert (run_erase(storage, "local", "--user", "anna", "--yes").exit_code, rewrite.call_count) == (0, 1)
+    result = run_erase(storage, "local", "--yes", "--no-rewrite")
+    assert (result.exit_code, rewrite.call_count) == (0, 0)
+    assert mentions(result.stderr, "may keep copies ... sqlite3 ... VACUUM")
 
 
 @pytest.mark.parametrize("release", ["5450b31", "0d5c9b2", "5dccb85"])
