@@ -13,7 +13,7 @@ from matplotlib.figure import Figure
 
 from aiprod.training.miniature.quality.page import render_tables
 from benchmarks.control_plane.page import parts as control_plane_parts
-from benchmarks.idle_gpus.page import describe as describe_idle_cards
+from benchmarks.idle_gpus.page import describe as describe_idle_gpus
 from benchmarks.layouts.computed import describe as describe_computed
 from benchmarks.layouts.page import describe as describe_layouts
 from benchmarks.layouts.pools import describe_planner
@@ -62,7 +62,7 @@ def main() -> None:
         **control_plane_parts(),
         "true_size": true_size.section(true_size.read_results()),
         "true_size published": true_size.comparison(read("true_size_published")),
-        "idle_cards": describe_idle_cards(read("idle_cards")),
+        "idle_gpus": describe_idle_gpus(read("idle_cards")),
         "layouts": describe_layouts(read("layouts")),
         "layouts computed": describe_computed(read("layouts_computed")),
         "scaling.ranks": describe_ranks(read("ranks")),

@@ -37,6 +37,7 @@ IN_PATH["name"] = "input_reference"
 # A parameter with a list of choices takes each of them, and needs no row.
 IN_QUERY = {
     "after": ["$video_id", "$file_id", "$batch_id", "0"],
+    "id": ["$short_id", "$batch_id"],
     "tenant": [OWNER],
     "key": ["$key_id", "last"],
     "user": ["customer", "customers"],
@@ -151,6 +152,7 @@ def list_rpcs():
     assert MESSAGES.keys() | {"GetUsage"} | WITHOUT_IDS == set(SERVICE.methods_by_name)
     yield from MESSAGES.items()
     yield from ((name, {}) for name in MESSAGES if name.startswith("List"))
+    yield from (("ListVideos", {"id": "$short_id"}), ("ListBatches", {"id": "$batch_id"}))
     yield from (("GetUsage", fields) for fields in USAGE)
 
 
