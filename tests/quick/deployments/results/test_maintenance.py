@@ -1,6 +1,7 @@
 """A dispatcher removes old records, and fails the queued jobs that nobody can take."""
 
 import asyncio
+import threading
 import time
 from dataclasses import replace
 from types import SimpleNamespace
@@ -84,9 +85,13 @@ def test_after_a_step_of_the_clock_a_lease_lasts_one_more_period(jobs, database,
     maintenance = Maintenance(jobs.args, jobs.storage, DispatcherTelemetry("one"), cluster=RAY, stages=KnownStages({}, RAY))
     lease = maintenance.config.lease_seconds
 
-    async def renew(seconds):
-        """Stand in for the wait, in which the job's dispatcher renews its lease."""
-        jobs.storage.jobs.heartbeat([Claim.of(job)], lease)
+    sleep, own_thread = asyncio.sleep, threading.current_thread()
+
+    async def renew(*arguments):
+        """Stand in for the wait, in which the job's dispatcher renews its lease. Servers of other tests go on sleeping."""
+        if threading.current_thread() is not own_thread:
+            return await sleep(*arguments)
+        return jobs.storage.jobs.heartbeat([Claim.of(job)], lease)
 
     monkeypatch.setattr(asyncio, "sleep", renew)
     asyncio.run(maintenance.reap())
