@@ -12,6 +12,7 @@ import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from http import HTTPStatus
 from itertools import batched
 from pathlib import Path
 from typing import Any
@@ -152,7 +153,7 @@ def _time_erasure(client: httpx2.Client, args: ApiArgs, user: str, *options: str
         erasing = thread.submit(subprocess.run, [*command, *options], check=True, stdout=subprocess.DEVNULL)
         while not erasing.done():
             answer = client.post("/v1/videos", json=new_video())
-            if answer.status_code != httpx2.codes.SERVICE_UNAVAILABLE or options:  # a rewrite may outlast the server's patience
+            if answer.status_code != HTTPStatus.SERVICE_UNAVAILABLE or options:  # a rewrite may outlast the server's patience
                 answer.raise_for_status()
             seconds.append(answer.elapsed.total_seconds())
             time.sleep(0.2)
