@@ -6,14 +6,16 @@ earlier step's result. The server's dispatcher runs plans, and so does `local.py
 
 import hashlib
 import json
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, fields, is_dataclass, replace
 from functools import cache, cached_property
+from operator import is_
 from typing import Any, ClassVar
 
 from aiprod_components.values import Footage, LatentGrid, Loss, Upload, Video, VideoShape, footage_shape
 
 EMPTY_MAPPING: Mapping[str, str] = {}  # an empty mapping, as a default argument
+PLAIN_TYPES = frozenset((bool, int, float, str, type(None)))  # most of a call's values, which a search through it can skip
 
 
 @dataclass(frozen=True)
@@ -93,7 +95,12 @@ class Step:
     @cached_property
     def inputs(self) -> tuple[str, ...]:
         """The names of the steps whose results the call needs, in the order in which it names them."""
-        return tuple(dict.fromkeys(ref.step for ref in refs_in(self.call)))
+        return tuple(dict.fromkeys(part.step for part in self.parts if isinstance(part, Ref)))
+
+    @cached_property
+    def parts(self) -> tuple[object, ...]:
+        """The call and the objects inside it, as `parts_of` finds them."""
+        return tuple(parts_of(self.call))
 
 
 @dataclass(frozen=True)
@@ -208,25 +215,21 @@ def steps_needed(plan: Plan) -> Plan:
 
 
 def parts_of(value: object) -> Iterator[object]:
-    """Yield a value and everything inside its tuples and dataclasses."""
+    """Yield a value and everything inside its tuples and dataclasses, except for plain numbers, texts and None."""
     waiting = [value]
     while waiting:
         yield (part := waiting.pop())
-        if isinstance(part, tuple):
-            waiting += reversed(part)
-        elif names := _field_names(type(part)):
-            waiting += [getattr(part, name) for name in reversed(names)]
+        waiting += [inner for inner in reversed(_contents(part)) if type(inner) not in PLAIN_TYPES]
+
+
+def _contents(value: object) -> Sequence[object]:
+    return value if isinstance(value, tuple) else [getattr(value, name) for name in _field_names(type(value))]
 
 
 @cache
 def _field_names(kind: type) -> tuple[str, ...]:
     """Return the fields of a dataclass, and none of another class. A job asks this for thousands of parts."""
     return tuple(field.name for field in fields(kind)) if is_dataclass(kind) else ()
-
-
-def refs_in(value: object) -> Iterator[Ref[Any]]:
-    """Yield every Ref inside a call."""
-    return (part for part in parts_of(value) if isinstance(part, Ref))
 
 
 def fill[T](call: Call[T], results: Mapping[str, object]) -> Call[T]:
@@ -245,11 +248,11 @@ def _map_parts(value: Any, kind: type[Any], resolve: Callable[[Any], object]) ->
     """Return the value with everything of a kind replaced, however deep inside."""
     if isinstance(value, kind):
         return resolve(value)
-    if isinstance(value, tuple):
-        return tuple(_map_parts(item, kind, resolve) for item in value)
-    if (names := _field_names(type(value))) and any(isinstance(part, kind) for part in parts_of(value)):
-        return replace(value, **{name: _map_parts(getattr(value, name), kind, resolve) for name in names})
-    return value
+    before = _contents(value)
+    after = [part if type(part) in PLAIN_TYPES else _map_parts(part, kind, resolve) for part in before]
+    if all(map(is_, before, after, strict=True)):
+        return value
+    return tuple(after) if isinstance(value, tuple) else replace(value, **dict(zip(_field_names(type(value)), after, strict=True)))
 
 
 def identify(plan: Plan, *, fingerprint: str, own: Mapping[str, str] = EMPTY_MAPPING) -> dict[str, str]:
@@ -267,18 +270,18 @@ def identify(plan: Plan, *, fingerprint: str, own: Mapping[str, str] = EMPTY_MAP
 
 def _as_content(value: Any, identities: Mapping[str, str]) -> Any:
     """Convert a value to JSON that differs for different values: 1, 1.0, "1" and true stay apart, and floats are exact."""
+    if isinstance(value, float):
+        return value + 0.0  # -0.0 equals 0.0, and not every database keeps the sign
+    if value is None or isinstance(value, (str, int)):
+        return value
     if isinstance(value, Ref):
         return {"result of": identities[value.step]}
     if isinstance(value, Upload):
         return {type(value).__name__: value.digest}
     if isinstance(value, tuple):
         return [_as_content(item, identities) for item in value]
-    if isinstance(value, float):
-        return value + 0.0  # -0.0 equals 0.0, and not every database keeps the sign
-    if value is None or isinstance(value, str | int):
-        return value
     if is_dataclass(value):
-        return {type(value).__name__: {field.name: _as_content(getattr(value, field.name), identities) for field in fields(value)}}
+        return {type(value).__name__: {name: _as_content(getattr(value, name), identities) for name in _field_names(type(value))}}
     raise TypeError(f"a call cannot hold a {type(value).__name__}: {value!r}")
 
 
@@ -286,7 +289,7 @@ def uses_uploads(plan: Plan) -> dict[str, bool]:
     """Return for each step whether its result depends on an uploaded file."""
     found: dict[str, bool] = {}
     for step in plan.steps:
-        found[step.name] = any(isinstance(part, Upload) for part in parts_of(step.call)) or any(found[name] for name in step.inputs)
+        found[step.name] = any(isinstance(part, Upload) for part in step.parts) or any(found[name] for name in step.inputs)
     return found
 
 

@@ -23,7 +23,6 @@ from aiprod_components.families.options import FLOAT8, GROUP_OFFLOAD
 from aiprod_components.hub.catalogue import CATALOGUE
 from aiprod_components.pipelines import fields_of, parse_request, pipelines_of
 from aiprod_components.pipelines.features.step_skipping import skipping_error
-from aiprod_components.plan import parts_of
 
 YES = "yes"
 NO = "no"
@@ -127,7 +126,7 @@ def _step_skipping(model: Model) -> str:
     """Plan the default video with `acceleration: regular`, and look at what its first stage skips."""
     family = replace(model.family, acceleration=REGULAR_ACCELERATION)
     plan = default_request(family).plan(family)
-    parts = [part for step in plan.steps for part in parts_of(step.call)]
+    parts = [part for step in plan.steps for part in step.parts]
     if any(isinstance(part, Skips) for part in parts):
         return YES
     sampled = next(part for part in parts if isinstance(part, Denoise | Sample))

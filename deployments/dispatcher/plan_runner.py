@@ -16,7 +16,7 @@ from ray.serve.handle import DeploymentHandle
 
 from aiprod_components.calls.decoding import RAW_FRAMES, DecodeVideo
 from aiprod_components.errors import CancelledError, NotReadyError, ReplicaLostError
-from aiprod_components.plan import Plan, Step, call_cost, parts_of, split_stage_id
+from aiprod_components.plan import Plan, Step, call_cost, split_stage_id
 from aiprod_components.values import Upload
 from deployments import ray_internals
 from deployments.config.defaults import API, MODERATOR
@@ -153,7 +153,7 @@ def _can_send(step: Step, *, beside: Iterable[Step]) -> bool:
 
 
 def _upload_bytes(step: Step) -> int:
-    return sum(len(part.data) for part in parts_of(step.call) if isinstance(part, Upload))
+    return sum(len(part.data) for part in step.parts if isinstance(part, Upload))
 
 
 def _deployment_of(step: Step, plan: Plan) -> str:

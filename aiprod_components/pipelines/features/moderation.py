@@ -11,7 +11,7 @@ from aiprod_components.calls.checks import CheckFrames, CheckRequest
 from aiprod_components.calls.films import JoinSegments
 from aiprod_components.pipelines.features.plugin_stages import npy_shape
 from aiprod_components.pipelines.request.video_request import VideoRequest
-from aiprod_components.plan import Plan, Ref, Step, parts_of
+from aiprod_components.plan import Plan, Ref, Step
 from aiprod_components.values import Footage, InputImage
 
 # The names of the two checks' steps.
@@ -29,7 +29,7 @@ def with_moderation_checks(plan: Plan, request: VideoRequest, *, of_text: bool, 
     that encode the parts of a stream have this mark. The added checks get it too.
     """
     prompts = tuple(dict.fromkeys((*request.prompts, *plan.prompts))) if of_text else ()  # without duplicates
-    all_uploads = (part for step in plan.steps for part in parts_of(step.call) if isinstance(part, InputImage | Footage))
+    all_uploads = (part for step in plan.steps for part in step.parts if isinstance(part, InputImage | Footage))
     uploads = tuple(dict.fromkeys(all_uploads)) if of_images else ()
     steps: list[Step] = []
     for step in plan.steps:

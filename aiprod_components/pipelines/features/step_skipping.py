@@ -13,7 +13,7 @@ from aiprod_components.calls.partial_guidance import PartialGuidance
 from aiprod_components.calls.skips import Skips
 from aiprod_components.families.base import Family
 from aiprod_components.families.magnitudes import Magnitudes, find_table
-from aiprod_components.plan import Call, Plan, parts_of
+from aiprod_components.plan import Call, Plan
 
 # The samplers that allow skipping. They evaluate the network once per step, and they add no new noise. New noise would
 # invalidate the stored residual. None means that the call uses the model's default sampler.
@@ -79,10 +79,10 @@ def skipping_error(call: Denoise | Sample, family: Family) -> str | None:
 def warn_of_acceleration(plan: Plan, family: Family) -> list[str]:
     """Say why the plan of a request with `acceleration: regular` leaves nothing out, if that is so."""
     calls = [step.call for step in plan.steps]
-    has_skips = any(isinstance(part, Skips) for call in calls for part in parts_of(call))  # a draft may end before the first
+    has_skips = any(isinstance(part, Skips) for step in plan.steps for part in step.parts)  # a draft may end before the first
     if has_skips or any(call.left_out for call in calls):
         return []
-    own = (part for step in plan.steps if step.other_family is None for part in parts_of(step.call))
+    own = (part for step in plan.steps if step.other_family is None for part in step.parts)
     sampled = next((part for part in own if isinstance(part, Denoise | Sample)), None)
     reason = f"pipeline {plan.pipeline} has no work that could be left out" if sampled is None else _why_exact(sampled, family)
     if family.tiny_decoder is None and (latents := family.tiny_decoder_format) is not None and isinstance(calls[-1], DecodeVideo):

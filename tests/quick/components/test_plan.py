@@ -6,7 +6,7 @@ from typing import ClassVar
 
 import pytest
 
-from aiprod_components.plan import Call, Input, PlanBuilder, Ref, Work, cost_of, describe, fill, refs_in
+from aiprod_components.plan import Call, Input, PlanBuilder, Ref, Work, cost_of, describe, fill, parts_of
 from aiprod_components.values import InputImage, LatentGrid
 
 GRID = LatentGrid(time=4, space=16, channels=64)
@@ -47,7 +47,7 @@ def builder() -> PlanBuilder:
 
 def test_refs_are_found_through_tuples_and_dataclasses() -> None:
     call = Compose(Ref("sky"), (Layer(Ref("sun"), 0.5), Layer("a literal", 1.0), Layer(Ref("sky"), 0.1)))
-    assert [ref.step for ref in refs_in(call)] == ["sky", "sun", "sky"]
+    assert [part.step for part in parts_of(call) if isinstance(part, Ref)] == ["sky", "sun", "sky"]
 
 
 def test_fill_puts_results_where_the_refs_are() -> None:
