@@ -145,7 +145,9 @@ def _begin(turnstile: Turnstile, connection: Connection) -> None:
         return
     # An accepted job survives a power cut. NORMAL writes to the disk later, which takes milliseconds.
     synchronous = "FULL" if options.get("durable", True) else "NORMAL"
-    connection.exec_driver_sql(f"PRAGMA synchronous = {synchronous}")
+    if connection.info.get("synchronous") != synchronous:  # `info` lasts as long as the driver's connection
+        connection.exec_driver_sql(f"PRAGMA synchronous = {synchronous}")
+        connection.info["synchronous"] = synchronous
     # A transaction that reads first and writes later fails if another one writes in between, so writers lock at the beginning.
     with turnstile.passing():
         connection.exec_driver_sql("BEGIN IMMEDIATE")

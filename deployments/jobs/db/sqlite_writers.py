@@ -7,13 +7,14 @@ Within a process, writers queue in the order of their arrival (`WriterQueue`). B
 the turnstile decides which process writes next (`Turnstile`).
 """
 
+import fcntl
+import os
 import threading
+import time
 from collections import deque
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
-
-from filelock import FileLock
 
 POLL_SECONDS = 0.002  # interval at which a writer tries to lock the turnstile
 # After this long a writer bypasses the turnstile, since a frozen process may hold it.
@@ -51,11 +52,24 @@ class Turnstile:
     """
 
     def __init__(self, database: Path) -> None:
-        self._lock = FileLock(f"{database.resolve()}-turn", timeout=TURNSTILE_SECONDS, mode=0o600)
+        self._file = f"{database.resolve()}-turn"
 
     @contextmanager
     def passing(self) -> Iterator[None]:
         with ExitStack() as held:
-            with suppress(OSError):  # a timeout, or a disk too full for the file
-                held.enter_context(self._lock.acquire(poll_interval=POLL_SECONDS))
+            with suppress(OSError):  # a disk too full for the file
+                descriptor = os.open(self._file, os.O_CREAT | os.O_RDWR | os.O_NOFOLLOW, 0o600)
+                held.callback(os.close, descriptor)
+                _wait_for_lock(descriptor)
+                held.callback(fcntl.flock, descriptor, fcntl.LOCK_UN)  # a forked child may have the descriptor too
             yield
+
+
+def _wait_for_lock(descriptor: int) -> None:
+    """Lock a file, or give up after TURNSTILE_SECONDS. The package `filelock` takes as long for this as a whole transaction."""
+    deadline = time.monotonic() + TURNSTILE_SECONDS
+    while time.monotonic() < deadline:
+        with suppress(BlockingIOError):
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            return
+        time.sleep(POLL_SECONDS)
