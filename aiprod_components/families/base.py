@@ -427,10 +427,11 @@ class Family(LoraLookup):
         folders = [] if self.weights is None else [self.weights / "loras"]
         if self.lora_folder is not None:
             folders.append(self.lora_folder)
-        files = (file for folder in folders for file in sorted(list_matches(folder, "*.safetensors")))
-        found = {
-            file.stem: file for file in files if file in self.hub_names or file.parent not in self.hub_names
-        }  # the cache may hold others
+        found = dict[str, Path]()
+        for folder in folders:
+            files = sorted(list_matches(folder, "*.safetensors"), key=str)
+            is_from_hub = folder in self.hub_names  # the Hub's cache may hold other files than those that were asked for
+            found |= {file.stem: file for file in files if not is_from_hub or file in self.hub_names}
         if (run := self.lora_run) is not None and any(half in found for half in run.halves):  # a step's folder may have one of a pair
             found = {half: file for half in run.halves if is_file(file := run.folder / f"{half}.safetensors")} | found
         return found

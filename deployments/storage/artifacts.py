@@ -26,7 +26,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import timedelta
-from itertools import chain
+from itertools import accumulate, chain
 from pathlib import Path
 from typing import IO, Any
 from urllib.parse import urlsplit
@@ -400,9 +400,8 @@ def sync(root: Path, *keys: str) -> None:
 
     All at once: a disk takes as long for seven as for one, which is 4 ms on a virtual machine.
     """
-    files = [root / key for key in keys]
-    paths = dict.fromkeys([*files, *(folder for file in files for folder in file.parents if folder.is_relative_to(root))])
-    list(_syncing.map(_sync_path, paths))
+    folders = {folder for key in keys for folder in accumulate(key.split("/")[:-1], "{}/{}".format)}
+    list(_syncing.map(_sync_path, [root, *(root / each for each in (*keys, *folders))]))
 
 
 def _sync_path(path: Path) -> None:
