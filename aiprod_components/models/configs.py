@@ -5,7 +5,7 @@ Planning reads these, so nothing here imports torch.
 
 import json
 from dataclasses import dataclass, field
-from math import gcd
+from math import gcd, prod
 from pathlib import Path
 from typing import Any, ClassVar
 
@@ -82,6 +82,12 @@ class VideoVAEConfig:
     pixel_filter: bool = False  # whether a `PixelFilter` follows that code
     restorer_width: int = 0  # of the `Restorer` that follows that code; 0 for none
     networks: bool = True  # whether there are an encoder and a decoder beside that code
+
+    @property
+    def compression(self) -> tuple[int, int]:
+        """How many frames, and how many pixels of a side, one latent position covers."""
+        time, height, _ = (prod(strides) for strides in zip(*self.strides, strict=True))
+        return time, height
 
 
 @dataclass(frozen=True)

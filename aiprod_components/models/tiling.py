@@ -73,7 +73,8 @@ def working_bytes(budget: MemoryBudget, vae: VideoVAE, size: Size) -> float:
 
 def _count_bytes(vae: VideoVAE, height: int, width: int, *, side: int) -> float:
     """Return the bytes for one latent frame at a time, in tiles of at most this side."""
-    position = WORKSPACE_FACTOR * TILE_BYTES * vae.config.widths[0] * _compression(vae)[1] ** 2
+    _, space = vae.config.compression
+    position = WORKSPACE_FACTOR * TILE_BYTES * vae.config.widths[0] * space**2
     rows, columns = (tiles_along(length, tile=side, overlap=OVERLAP) for length in (height, width))
     return position * rows[0].stop * columns[0].stop * (len(rows) * len(columns) + 1)
 
@@ -113,7 +114,7 @@ def decode_stream(
     vae: VideoVAE, latents: Float[Tensor, "B C T H W"], *, tiling: Tiling, last: int | None = None
 ) -> Iterator[Float[Tensor, "B 3 t h w"]]:
     """Decode normalized latents to frames in [0, 1], one chunk at a time: all of its frames, or only its `last` frames."""
-    _, space = _compression(vae)
+    _, space = vae.config.compression
     mosaic = _TiledStream(partial(vae.decode, last=last), (latents.shape[3], latents.shape[4]), tiling=tiling, source=1, target=space)
     for chunk in latents.split(tiling.chunk, dim=2):
         yield mosaic.next(chunk)
@@ -135,7 +136,7 @@ def encode_stream(
 
     For frames in another form or place, `load` converts each chunk and brings it to the VAE's device.
     """
-    time, space = _compression(vae)
+    time, space = vae.config.compression
     mosaic = _TiledStream(vae.encode, (frames.shape[3] // space, frames.shape[4] // space), tiling=tiling, source=space, target=1)
     for end in range(tiling.chunk, math.ceil(frames.shape[2] / time) + tiling.chunk, tiling.chunk):
         # The first latent frame stands for a single frame, which shifts the start of every later chunk.
@@ -176,8 +177,3 @@ class _TiledStream:
 
 def _scaled(part: slice, scale: int) -> slice:
     return slice(part.start * scale, part.stop * scale)
-
-
-def _compression(vae: VideoVAE) -> tuple[int, int]:
-    """Return how many frames, and how many pixels of a side, one latent position covers."""
-    return math.prod(stride[0] for stride in vae.config.strides), math.prod(stride[1] for stride in vae.config.strides)

@@ -98,7 +98,7 @@ def vae_layers(config: VideoVAEConfig, clip: Grid, *, number: int) -> tuple[Laye
     encoder, decoder = _vae_networks(config, clip, number=number) if config.networks else (LayerCost(), LayerCost())
     encoder += LayerCost(activations=FLOAT32_BYTES * pixels)
     decoder += LayerCost(activations=4 * FLOAT32_BYTES * pixels)
-    time, space, _ = (prod(strides) for strides in zip(*config.strides, strict=True))
+    time, space = config.compression
     area = ceil(clip[0] / time) * clip[1] * clip[2]  # the pixels of one frame for each latent frame
     positions = area // space**2
     code = 3 * time * space**2 * config.latent_channels if config.linear_code else 0
@@ -160,7 +160,8 @@ def _restorer(width: int, *, time: int, cells: int, number: int) -> LayerCost:
 
 def _pixel_filter(config: VideoVAEConfig, *, cells: int, number: int) -> LayerCost:
     wide = config.latent_channels // 2
-    numbers = 3 * prod(stride[0] for stride in config.strides) * PixelFilter.SIDE**2
+    time, _ = config.compression
+    numbers = 3 * time * PixelFilter.SIDE**2
     block = _matmul_cost(27 * wide**2, positions=cells, activations=3 * number * wide * cells) + LayerCost(num_layers=1)
     return block * PixelFilter.BLOCKS + _matmul_cost(2 * numbers * wide, positions=cells, activations=number * (numbers + wide) * cells)
 
@@ -204,7 +205,7 @@ def upsampler_layers(config: UpsamplerConfig, low: Grid, *, number: int) -> Laye
 
 def _frozen_enlargement(config: VideoVAEConfig, low: Grid, *, number: int) -> LayerCost:
     """Count decoding latents and encoding them at twice the sides, one latent frame at a time and without gradients."""
-    time, space, _ = (prod(strides) for strides in zip(*config.strides, strict=True))
+    time, space = config.compression
     encoder, decoder = vae_layers(config, (time, space * low[1], space * low[2]), number=number)
     return LayerCost(
         flops=low[0] * (decoder.flops + 4 * encoder.flops),

@@ -278,7 +278,7 @@ class VideoVAE(nn.Module):
         self.filter = None
         self.restorer = None
         if config.linear_code:
-            time, space, _ = (math.prod(strides) for strides in zip(*config.strides, strict=True))
+            time, space = config.compression
             self.linear = LinearCode(config.latent_channels, time=time, space=space)
             self.filter = PixelFilter(config.latent_channels // 2, time=time) if config.pixel_filter else None
             self.restorer = Restorer(config.restorer_width, time=time) if config.restorer_width else None
