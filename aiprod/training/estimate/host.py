@@ -26,6 +26,7 @@ from aiprod.training.pretrain.pixels import FrameReader, Frames
 from aiprod.training.pretrain.recipe import ModelRecipe
 from aiprod.training.pretrain.sizes import SPECIFIED
 from aiprod_components.files.written_values import Strict
+from deployments.version import find_version
 
 TIMED_CLIPS = 3  # the number of clips that are timed
 
@@ -63,8 +64,8 @@ def host_costs(recipe: ModelRecipe, footage: Footage | None) -> HostCosts:
             update={name: area_ratio * getattr(TYPICAL_COSTS, name) for name in ("halving", "edges", "storing", "drawing")}
         )
     clips = _choose_timed_clips(recipe, footage)
-    # The cache key: this machine, the model, and the clips that are timed.
-    key = (platform.node(), recipe.new_model, [(span.name, span.video, span.has_audio) for spans in clips for span in spans])
+    timed_spans = [(span.name, span.video, span.has_audio) for spans in clips for span in spans]
+    key = (platform.node(), find_version(), recipe.new_model, timed_spans)  # another version may load data at another speed
     digest = hashlib.sha256(repr(key).encode()).hexdigest()[:32]
     file = default_inspection_cache() / f"costs-{digest}.json"
     with suppress(OSError, ValueError):

@@ -3,7 +3,6 @@
 import itertools
 import json
 import re
-import shutil
 from pathlib import Path
 
 import pytest
@@ -159,7 +158,7 @@ def test_the_plan_counts_cores_and_workers():
     assert fed.seconds / 8 < eight.seconds < fed.seconds / 3
 
 
-def test_the_plan_times_the_users_clips_once(tmp_path, monkeypatch):
+def test_the_plan_times_the_users_clips_once_for_each_version(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     clock = itertools.count(step=60.0)  # each timed piece of work takes a minute
     monkeypatch.setattr(host, "cpu_seconds", lambda: next(clock))
@@ -167,5 +166,7 @@ def test_the_plan_times_the_users_clips_once(tmp_path, monkeypatch):
     footage = check_footage(recipe, Watching())
     first = estimate_needs(recipe, footage, choose_target(recipe))
     assert first.time_of("vae").host == pytest.approx(60, rel=0.15)  # the three clips together; their mean length is rounded
-    shutil.rmtree(tmp_path / "clips")
+    clock = itertools.count(step=30.0)
     assert estimate_needs(recipe, footage, choose_target(recipe)).seconds == first.seconds
+    monkeypatch.setattr(host, "find_version", lambda: "99.0.0")
+    assert estimate_needs(recipe, footage, choose_target(recipe)).time_of("vae").host == pytest.approx(30, rel=0.15)
