@@ -68,12 +68,12 @@ def _is_empty(source: Path) -> bool:
 def _plan_without_clips(source: Path, overrides: dict[str, Any], *, parts: Sequence[str], workers: int) -> dict[str, Any]:
     """Print the plan for the requested hours of footage, before any clips exist."""
     from aiprod.training.estimate.plan import fit_recipe
-    from aiprod.training.pretrain.planner import named_parts, with_workers
-    from aiprod.training.pretrain.recipe import apply_user_settings, default_fields
+    from aiprod.training.pretrain.planner import first_fields, named_parts, with_workers
+    from aiprod.training.pretrain.recipe import apply_user_settings
 
     chosen = named_parts(parts)
-    fields = default_fields(overrides.get("new_model"), overrides) | {"data": str(source), "output": ""}
-    recipe = apply_user_settings(fields, overrides, chosen=chosen)
+    settings = {"data": str(source), "output": ""} | overrides
+    recipe = apply_user_settings(first_fields(settings), settings, chosen=chosen)
     if recipe.hours is None:
         raise InvalidRequestError(f"{source} has no clips; say how many hours will come, such as hours=150", field="hours")
     recipe = with_workers(fit_recipe(recipe, None, overrides, workers=workers), workers)

@@ -38,7 +38,15 @@ from aiprod.training.pretrain.footage import Footage, check_footage, footage_war
 from aiprod.training.pretrain.model_folder import ModelFolder
 from aiprod.training.pretrain.parts import GROUPS, PARTS, PHASES, dependent_parts
 from aiprod.training.pretrain.progress import PATH_FILE, Progress, Round
-from aiprod.training.pretrain.recipe import ESTIMATORS, MIN_SIDE, ModelRecipe, PartSettings, apply_user_settings, default_fields
+from aiprod.training.pretrain.recipe import (
+    ESTIMATORS,
+    MIN_SIDE,
+    ModelRecipe,
+    PartSettings,
+    apply_user_settings,
+    default_fields,
+    default_parts,
+)
 from aiprod.training.pretrain.stage_2 import BICUBIC, UPSAMPLER_ALONE
 from aiprod.training.pretrain.text import TEXT_ENCODER_NAME
 from aiprod_components.errors import InvalidRequestError
@@ -122,7 +130,7 @@ def plan_model(
     has_begun = any(map(progress.has_begun, PARTS))
     # If a start saved nothing, a later command may ignore its settings.
     begun = noted if has_begun or folder == source else None
-    fields = _first_fields(user_settings) if begun is None else begun.model_dump(mode="json")
+    fields = first_fields(user_settings) if begun is None else begun.model_dump(mode="json")
     if user_settings.get("refinement_sigmas") is not None:
         fields["choose_stage_2"] = False
     recipe = apply_user_settings(fields, user_settings, chosen=named)
@@ -249,16 +257,21 @@ def named_parts(parts: Sequence[str]) -> list[str]:
     return named
 
 
-def _first_fields(user_settings: Mapping[str, Any]) -> dict[str, Any]:
-    fields = default_fields(user_settings.get("new_model"), user_settings) | {"choose_stage_2": True}
+def first_fields(user_settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a new run's fields before the user's settings apply. The parts' defaults follow the design and `weights`."""
+    fields = default_fields(user_settings.get("new_model"), user_settings) | {"choose_stage_2": True} | _inherited_fields(user_settings)
+    return fields | {"parts": default_parts(apply_user_settings(fields, user_settings, chosen=()).preset)}
+
+
+def _inherited_fields(user_settings: Mapping[str, Any]) -> dict[str, Any]:
     if user_settings.get("weights") is None:
-        return fields
+        return {}
     if "text_encoder" in user_settings:
         raise InvalidRequestError("a run with --weights keeps that model's text encoder; leave text_encoder out", field="text_encoder")
     inherited = fields_of_model(Path(str(user_settings["weights"])))
     if tuple(inherited["refinement_sigmas"]) in (BICUBIC, UPSAMPLER_ALONE):  # no refiner can be trained for these
         del inherited["refinement_sigmas"]
-    return fields | inherited
+    return inherited
 
 
 def with_workers(recipe: ModelRecipe, workers: int) -> ModelRecipe:

@@ -172,6 +172,10 @@ class ModelRecipe(Strict):
 def _adapted_preset(recipe: ModelRecipe) -> Size:
     size = SIZES[recipe.new_model]
     design = recipe.design
+    is_other_network = {"vae": design.vae_networks, "upsampler": not design.restorer}
+    size = size.without_tuning([part for part, is_other in is_other_network.items() if is_other])
+    if recipe.weights is not None:
+        size = size.for_trained_weights()
     sigmas = recipe.refinement_sigmas
     if sigmas is not None:
         lowest, highest = (min(factor * sigmas[0], 1.0) for factor in FIRST_SIGMA_FACTORS)
@@ -197,7 +201,6 @@ def default_fields(name: object, user_settings: Mapping[str, Any]) -> dict[str, 
     size = next((size for known, size in SIZES.items() if known == name), None)
     if size is None:
         raise InvalidRequestError(f"--new-model must be one of {', '.join(SIZES)}, got {name!r}", field="new_model")
-    parts = {name: _default_settings(name, size) for name in REQUIRED}
     return {
         "size": size.model.video.model_dump(),
         "patch": size.backbone.patch,
@@ -209,15 +212,18 @@ def default_fields(name: object, user_settings: Mapping[str, Any]) -> dict[str, 
         "rate_hold": RATE_HOLD,
         "refinement_sigmas": list(size.refinement_sigmas),
         "max_spans": None,
-        "parts": parts,
+        "parts": default_parts(size),
         **machine_defaults(user_settings),
     }
 
 
+def default_parts(size: Size) -> dict[str, Any]:
+    """Return the settings that a size suggests for each required part."""
+    return {name: _default_settings(name, size) for name in REQUIRED}
+
+
 def _default_settings(name: str, size: Size) -> dict[str, Any]:
-    part = PARTS[name]
-    rate = size.rates.get(name, float(f"{part.learning_rate * size.rate_factor:.3g}"))
-    return {"steps": size.steps[name], "batch": size.batches.get(name, part.batch), "learning_rate": rate}
+    return {"steps": size.steps[name], "batch": size.batches.get(name, PARTS[name].batch), "learning_rate": size.rate_of(name)}
 
 
 def apply_user_settings(fields: Mapping[str, Any], user_settings: Mapping[str, Any], *, chosen: Collection[str]) -> ModelRecipe:

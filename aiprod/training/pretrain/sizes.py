@@ -4,13 +4,13 @@
 training steps of each part. A "part" is trained on its own: a network such as the VAE, or one phase of the denoiser's training.
 """
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
-from typing import Literal
+from typing import Literal, Self
 
 from aiprod.training.objectives.backbones import NoiseLevels
 from aiprod.training.objectives.flow import Drafts
-from aiprod.training.pretrain.parts import CAMERA_PARTS, OPTIONAL_CONTROLS
+from aiprod.training.pretrain.parts import CAMERA_PARTS, OPTIONAL_CONTROLS, PARTS
 from aiprod_components.diffusion.schedulers import shifted_flow
 from aiprod_components.families.model_file import ModelFile, VideoSize
 from aiprod_components.models.aiprod_v2 import specified
@@ -69,6 +69,27 @@ class Size:
     refinement_sigmas: tuple[float, ...] = (0.4, 0.3, 0.21, 0.13, 0.06, 0.0)
     rates: Mapping[str, float] = field(default_factory=dict[str, float])  # learning rates that `rate_factor` does not decide
     batches: Mapping[str, int] = field(default_factory=dict[str, int])  # batch sizes that differ from those in `parts.py`
+    untuned_steps: Mapping[str, int] = field(default_factory=dict[str, int])  # replace `steps` in `without_tuning`
+
+    def rate_of(self, part: str) -> float:
+        """Return a part's default learning rate."""
+        return self.rates.get(part, self._scaled_rate(part))
+
+    def without_tuning(self, parts: Collection[str]) -> Self:
+        """Return this size for a design in which these parts are other networks than those that its defaults were tuned for."""
+        return replace(
+            self,
+            steps={**self.steps, **{part: steps for part, steps in self.untuned_steps.items() if part in parts}},
+            rates={part: rate for part, rate in self.rates.items() if part not in parts},
+            batches={part: batch for part, batch in self.batches.items() if part not in parts},
+        )
+
+    def for_trained_weights(self) -> Self:
+        """Return this size without its raised learning rates. With them, a trained network forgets more, and learns no faster."""
+        return replace(self, rates={part: min(rate, self._scaled_rate(part)) for part, rate in self.rates.items()})
+
+    def _scaled_rate(self, part: str) -> float:
+        return float(f"{PARTS[part].learning_rate * self.rate_factor:.3g}")
 
     def spans_of(self, part: str) -> int:
         """Return the max number of spans that a control or camera LoRA is trained on."""
@@ -134,6 +155,7 @@ TINY = Size(
     refinement_sigmas=(0.1, 0.05, 0.0),  # started at a higher level, this small refiner overlays a static texture
     rates=dict.fromkeys(("vae", "simple", "compound", "complex"), 4e-3) | {"upsampler": 5e-4},
     batches={"vae": 4},
+    untuned_steps={"vae": 400, "upsampler": 1500},
 )
 
 SPECIFIED = Size(
