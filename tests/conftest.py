@@ -26,7 +26,8 @@ OWN_CLUSTER = "cluster"
 BROWSER = "browser"
 DEVICE = "device"
 RANKS = "ranks"
-FIRST = (GRAPH, OWN_CLUSTER, BROWSER, DEVICE, RANKS)
+NEW_MODEL = "new_model"  # a folder whose tests share the fixture `made`, a trained model
+FIRST = (GRAPH, OWN_CLUSTER, BROWSER, DEVICE, RANKS, NEW_MODEL)
 # These fork from one server, whose imports take 20 s. Any other test that forks between them would replace it.
 ON_A_DEVICE = ("stages/test_on_a_device.py", "stages/test_warm_up.py", "replica/test_small_gpu.py", "diffusers/test_generator.py")
 ON_RANKS = ("diffusers/test_ranks.py", "vae/test_vae_ranks.py", "repository/test_shipped_configs.py")  # likewise
@@ -54,6 +55,8 @@ def group_of(item: pytest.Item) -> str:
         return DEVICE
     if any(map(item.path.match, ON_RANKS)):
         return RANKS
+    if item.path.parent.name == NEW_MODEL and "made" in item.fixturenames:
+        return NEW_MODEL
     return f"{item.path.parent.name}.{item.path.stem}"
 
 

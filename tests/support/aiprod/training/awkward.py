@@ -43,6 +43,7 @@ def write(
     samples: Float[np.ndarray, " N"] | None = None,
     audio_codec: str = "aac",
     layout: str = "mono",
+    options: dict[str, str] | None = None,
 ) -> Path:
     """Write a clip with its caption beside it. `times` are those of the frames in hundredths of a second.
 
@@ -50,7 +51,7 @@ def write(
     """
     path.parent.mkdir(parents=True, exist_ok=True)
     with av.open(str(path), "w", options={"movflags": "+faststart"}) as file:
-        stream = cast(VideoStream, file.add_stream(codec, rate=RATE))
+        stream = cast(VideoStream, file.add_stream(codec, rate=RATE, options=options))
         stream.height, stream.width, stream.pix_fmt = frames.shape[1], frames.shape[2], "yuv420p"
         coded: Any = stream.codec_context
         for tag, value in (tags or {}).items():

@@ -1,6 +1,7 @@
 """Small runs that train a whole model on real footage."""
 
 from contextlib import contextmanager
+from functools import partial
 from itertools import islice
 
 import av
@@ -9,6 +10,7 @@ import numpy as np
 from aiprod.training.pretrain.parts import REQUIRED
 from aiprod.training.pretrain.planner import plan_model
 from aiprod.training.pretrain.run import train_model
+from aiprod_components.media.output.encoders import X264_PARAMS
 from tests.support.aiprod.training.awkward import tone, write
 from tests.support.aiprod.training.runs import Killed
 from tests.support.footage import footage
@@ -27,10 +29,11 @@ def real_frames(name, *, width=96, height=64, count=None):
 def write_footage(folder):
     """Write two silent clips of a street, of two lengths, and two of a rabbit with a sound."""
     street, rabbit = real_frames("bikes"), real_frames("bigbuckbunny")
-    write(folder / "street-1.mp4", street[32:62], caption=STREET, heard=False)
-    write(folder / "street-2.mp4", street[140:153], caption=STREET, heard=False)
-    write(folder / "rabbit-1.mp4", rabbit[:18], caption=RABBIT, samples=tone(0.2, 1.2))
-    write(folder / "rabbit-2.mp4", rabbit[60:78], caption=RABBIT, samples=tone(0.5, 1.2, pitch=660))
+    write_clip = partial(write, options={"x264-params": X264_PARAMS})  # the same bytes each time, since a run orders clips by their digests
+    write_clip(folder / "street-1.mp4", street[32:62], caption=STREET, heard=False)
+    write_clip(folder / "street-2.mp4", street[140:153], caption=STREET, heard=False)
+    write_clip(folder / "rabbit-1.mp4", rabbit[:18], caption=RABBIT, samples=tone(0.2, 1.2))
+    write_clip(folder / "rabbit-2.mp4", rabbit[60:78], caption=RABBIT, samples=tone(0.5, 1.2, pitch=660))
     return folder
 
 
@@ -71,3 +74,7 @@ def train(source, user_settings, *, folder, parts=(), watcher=None):
     run.folder.mkdir(parents=True, exist_ok=True)
     train_model(run, watcher=watcher or Watching())
     return run
+
+
+def weights_in(model):
+    return {str(file.relative_to(model)): file.read_bytes() for file in model.rglob("*.safetensors")}
