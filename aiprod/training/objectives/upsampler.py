@@ -48,8 +48,8 @@ class UpsamplerObjective(Objective[UpsamplerRecipe, LatentUpsampler]):
         self.set_model(LatentUpsampler(recipe.model), recipe.start_from)
 
     def prepare(self) -> None:
-        """Copy the VAE or fit the linear map, if the upsampler has either and is trained from scratch."""
-        if self.model.vae is not None and self.recipe.start_from is None:
+        """Copy the VAE, which may have been trained further. Fit the linear map, if the upsampler is trained from scratch."""
+        if self.model.vae is not None:
             trained = load_model(VideoVAE, VideoVAEConfig, self.workspace.weights / "vae").state_dict()
             self.model.vae.load_state_dict({name: trained[name] for name in self.model.vae.state_dict()})
         if self.recipe.model.linear_map and self.recipe.start_from is None:

@@ -170,7 +170,7 @@ def plan_model(
     outdated = [] if begun is None else _outdated(recipe, begun, progress, named=named, anew=anew)
     left = [part for part in progress.rounds_left(recipe, anew=outdated) if part in (named or PARTS)]
     _check_needs(left, outdated, progress)
-    _check_begun(left, outdated, progress)
+    _check_begun(recipe, left, outdated, progress)
     run = ModelRun(recipe, footage, folder, left, outdated, named)
     if begun is not None and has_begun:
         if folder != source:
@@ -428,11 +428,11 @@ def _check_needs(left: Sequence[str], outdated: Sequence[str], progress: Progres
                 )
 
 
-def _check_begun(left: Sequence[str], outdated: Sequence[str], progress: Progress) -> None:
+def _check_begun(recipe: ModelRecipe, left: Sequence[str], outdated: Sequence[str], progress: Progress) -> None:
     """Refuse more steps of a part while another has stopped halfway: that one's checkpoint would not see them."""
     halfway = [part for part in PARTS if part not in (*left, *outdated) and list_checkpoints(progress.folders_of(part)[-1])]
     for part in (part for part in left if progress.has_ended(part) and part not in outdated):
         for other in halfway:
-            if part in PARTS[other].adapts_to or PARTS[other].network == PARTS[part].network:
+            if part in recipe.adapts_to(other) or PARTS[other].network == PARTS[part].network:
                 message = f"{other} has stopped halfway, and must end before {part} goes on; add --part {other}, or leave --part out"
                 raise InvalidRequestError(message, field="part")

@@ -120,7 +120,7 @@ class Progress:
             if part not in results:
                 left[part] = Round(part, 1, steps, self._folder_of(part, 1))
                 continue
-            others = [other for other in PARTS[part].adapts_to if other in recipe.trained_parts]
+            others = [other for other in recipe.adapts_to(part) if other in recipe.trained_parts]
             is_stale = any(other in left or results[other].serial > results[part].serial for other in others)
             if (more := max(steps - results[part].steps, ceil(ADAPTING_FRACTION * steps) if is_stale else 0)) > 0:
                 number = len(self._ended(part)) + 1

@@ -168,6 +168,11 @@ class ModelRecipe(Strict):
     def trained_parts(self) -> list[str]:
         return [name for name, part in PARTS.items() if name in self.parts and (self.sound or not part.is_audio)]
 
+    def adapts_to(self, part: str) -> tuple[str, ...]:
+        """Return the parts whose further training makes this part adapt."""
+        has_copy_of_vae = part == "upsampler" and self.design.restorer
+        return ("vae",) if has_copy_of_vae else PARTS[part].adapts_to
+
 
 def _adapted_preset(recipe: ModelRecipe) -> Size:
     size = SIZES[recipe.new_model]

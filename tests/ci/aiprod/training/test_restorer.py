@@ -13,6 +13,7 @@ from aiprod.training.objectives.vae import augment, seam_error
 from aiprod.training.pretrain.part_recipes import RECIPES
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.models.aiprod_v2.builder import random_network
+from aiprod_components.models.aiprod_v2.upsampler import LatentUpsampler
 from aiprod_components.models.checkpoint import save_model
 from aiprod_components.models.tiling import Tiling, decode_stream, encode_stream
 from tests.support.aiprod.training.gpus import new_recipe
@@ -66,6 +67,18 @@ def test_an_untrained_upsampler_enlarges_the_restored_frames(networks, tmp_path)
         larger = F.interpolate(vae.decode(latents)[0], scale_factor=2, mode="bicubic", antialias=True)[None]
         torch.testing.assert_close(objective.model(latents), vae.encode(larger), atol=0.02, rtol=0)
     assert not any(weight.requires_grad for weight in objective.model.vae.parameters())
+
+
+def test_an_upsampler_that_is_trained_further_gets_the_latest_restorer(tmp_path):
+    vae = restoring_vae()
+    recipe = RECIPES["upsampler"](new_recipe("tiny", device="cpu"), "upsampler")
+    save_model(vae, tmp_path / "vae")
+    save_model(LatentUpsampler(recipe.model), tmp_path / "upsampler")
+    objective = UpsamplerObjective(
+        recipe.model_copy(update={"start_from": "upsampler"}), Workspace("aiprod", tmp_path, tmp_path), source=None
+    )
+    objective.prepare()
+    assert torch.equal(objective.model.vae.restorer.leave.weight, vae.restorer.leave.weight)
 
 
 def test_a_step_between_blocks_is_a_seam_and_one_inside_a_block_is_none():

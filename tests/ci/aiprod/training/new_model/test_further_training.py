@@ -7,6 +7,7 @@ import pytest
 import torch
 from safetensors.torch import load_file
 
+from aiprod.training.pretrain.design import Design
 from aiprod.training.pretrain.run import training_of
 from aiprod_components.errors import InvalidRequestError
 from tests.support.aiprod.training.awkward import write
@@ -44,6 +45,13 @@ def test_more_steps_of_a_phase_make_the_networks_that_run_with_the_denoiser_adap
     rounds = plan(made.run, {"complex": {"steps": 30, "learning_rate": 0.1}}, folder=None).rounds
     adapting = dict.fromkeys(("refiner", "distilled", "canny", "flow", "sound", "listening"), 1)
     assert {part: each.steps for part, each in rounds.items()} == {"complex": 28, **adapting}
+
+
+def test_more_steps_of_the_vae_make_stage_2_adapt_if_the_upsampler_has_its_restorer(made):
+    planned = plan(made.run, {"vae": {"steps": 30}}, folder=None)
+    assert set(planned.rounds) == {"vae", "upsampler", "refiner", "preview", "tiny_decoder"}
+    without_restorer = planned.recipe.model_copy(update={"design": Design()})
+    assert set(planned.progress.rounds_left(without_restorer)) == {"vae", "preview", "tiny_decoder"}
 
 
 def moved_by(before, after):
