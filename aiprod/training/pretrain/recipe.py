@@ -45,11 +45,12 @@ FORMAT_6_FIELDS: Mapping[str, dict[str, Any]] = {
         "dimensions": dict(zip(Dimensions.model_fields, dimensions, strict=True)),
         "noise_levels": dict(zip(NoiseLevels.model_fields, levels, strict=True)),
         "full_fraction": full_fraction,
+        "trajectories": trajectories,
     }
-    for name, dimensions, levels, full_fraction in (
-        ("tiny", (192, 4, 4, 1), (0.8, 1.5, 0.08), 0.4),
-        ("small", (384, 6, 10, 6), (1.5, 1.5, 0.05), 0.15),
-        ("specified", (768, 12, 30, 18), (2.05, 1.5, 0.05), 0.15),
+    for name, dimensions, levels, full_fraction, trajectories in (
+        ("tiny", (192, 4, 4, 1), (0.8, 1.5, 0.08), 0.4, 96),
+        ("small", (384, 6, 10, 6), (1.5, 1.5, 0.05), 0.15, 2000),
+        ("specified", (768, 12, 30, 18), (2.05, 1.5, 0.05), 0.15, 2000),
     )
 }
 
@@ -91,6 +92,7 @@ class ModelRecipe(Strict):
     dimensions: Dimensions
     noise_levels: NoiseLevels  # of the denoiser in training
     full_fraction: float = Field(ge=0, le=1)  # of the denoiser's batches, that have the full resolution
+    trajectories: PositiveInt  # max videos that the denoiser samples, from which `distilled` learns
     caption_noise: float = Field(default=0, ge=0, allow_inf_nan=False)  # the strength of `CaptionNoise`; new runs set CAPTION_NOISE
     rate_hold: float = Field(default=0, ge=0, lt=1)  # the fraction of each phase at its full learning rate; new runs set RATE_HOLD
     refinement_sigmas: Sigmas | None = None  # the noise levels of stage 2 (None: those of the size's `model`)
@@ -198,6 +200,7 @@ def _adapted_preset(recipe: ModelRecipe) -> Size:
         sound_stream=replace(size.sound_stream, sound=design.backbone(sound), video_width=recipe.dimensions.width),
         sigmas=recipe.noise_levels,
         full_fraction=recipe.full_fraction,
+        trajectories=recipe.trajectories,
     )
 
 
@@ -213,6 +216,7 @@ def default_fields(name: object, user_settings: Mapping[str, Any]) -> dict[str, 
         "dimensions": Dimensions.of(size.backbone).model_dump(),
         "noise_levels": size.sigmas.model_dump(),
         "full_fraction": size.full_fraction,
+        "trajectories": size.trajectories,
         "caption_noise": CAPTION_NOISE,
         "rate_hold": RATE_HOLD,
         "refinement_sigmas": list(size.refinement_sigmas),

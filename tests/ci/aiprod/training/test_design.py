@@ -33,6 +33,7 @@ def released(recipe):
         "dimensions",
         "noise_levels",
         "full_fraction",
+        "trajectories",
         "caption_noise",
         "rate_hold",
         "refinement_sigmas",
@@ -68,6 +69,11 @@ def test_a_released_tiny_run_keeps_its_dimensions_and_its_noise_levels():
     size = released(new_recipe("tiny")).preset
     assert (size.backbone.width, size.backbone.heads, size.backbone.convolution_blocks, size.sound_stream.video_width) == (192, 4, 1, 192)
     assert (size.sigmas.mean, size.sigmas.std, size.full_fraction, size.backbone.image_layers) == (0.8, 1.5, 0.4, False)
+
+
+def test_a_released_tiny_run_distils_from_as_many_videos_as_it_would_have():
+    new = new_recipe("tiny")
+    assert [recipe.preset.trajectories for recipe in (new, released(new))] == [480, 96]
 
 
 def test_only_new_runs_add_noise_to_captions():
