@@ -97,7 +97,10 @@ class LazyCommands(Mapping[str, Any]):
         return len(self._entries)
 
     def __getitem__(self, name: str) -> Any:
-        found = resolve_name(f"aiprod.cli.{self._entries[name].source}")
+        from deployments.fast_imports import without_gc
+
+        with without_gc():
+            found = resolve_name(f"aiprod.cli.{self._entries[name].source}")
         if isinstance(found, typer.Typer):
             return typer.main.get_group(found)
         alone = group(name, help="")

@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal, Self, get_args, get_origin, get_type_hints
 
-from limits import parse
 from pydantic import (
     BaseModel,
     BeforeValidator,
@@ -288,6 +287,8 @@ class ApiArgs(_Strict):
     def _check_rate(cls, named: str | None) -> str | None:
         if named is None:
             return None
+        from limits import parse  # slow to import, and most configs keep the default rates
+
         try:
             parse(named)
         except ValueError as error:

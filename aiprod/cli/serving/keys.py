@@ -20,6 +20,7 @@ from aiprod.cli.videos.ids import ID_HELP, expand_id
 from aiprod.default_config import DEFAULT_CONFIG
 from aiprod_components.errors import AiprodError, InvalidRequestError, shown
 from aiprod_components.names import find_flaw, find_look_alikes, show_name, suggest_name
+from deployments.fast_imports import without_gc
 
 if TYPE_CHECKING:  # Ray and SQLAlchemy take seconds to import
     from deployments.jobs.keys import KeyRecord
@@ -199,13 +200,15 @@ def list_webhooks(
 
 
 def open_storage(config: Path) -> "Storage":
-    from deployments.storage.admin import open_admin_storage
+    with without_gc():
+        from deployments.storage.admin import open_admin_storage
 
     return open_admin_storage(config)
 
 
 def find_storage(config: Path) -> "Storage | None":
-    from deployments.storage.admin import find_admin_storage
+    with without_gc():
+        from deployments.storage.admin import find_admin_storage
 
     return find_admin_storage(config)
 
