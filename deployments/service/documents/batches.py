@@ -10,6 +10,7 @@ from deployments.jobs.batches import EXPIRED
 from deployments.jobs.files import MONTH
 from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, IN_PROGRESS, Holds
 from deployments.service.documents.videos import whole_seconds
+from deployments.service.parsing.job_options import Labels
 
 MAX_HOURS = 168  # the longest completion window of a batch: a week
 NO_HOLDS = Holds()  # a hold is an operator's pause of the queue or of a tenant; this value means that nothing is paused
@@ -49,10 +50,6 @@ def _check_window(text: str) -> str:
     if text not in {f"{hours}h" for hours in range(1, MAX_HOURS + 1)}:
         raise ValueError(f'must be "1h" to "{MAX_HOURS}h", such as "24h"')
     return text
-
-
-# A client's `metadata`: up to 16 pairs of strings, with OpenAI's limits on their lengths.
-Labels = Annotated[dict[Annotated[str, Field(max_length=64)], Annotated[str, Field(max_length=512)]], Field(max_length=16)]
 
 
 class BatchFields(BaseModel, extra="forbid"):

@@ -7,10 +7,11 @@ from typing import Annotated, Any
 from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, StringConstraints
 
 from deployments.jobs.records import Job
-from deployments.service.documents.batches import Labels
 from deployments.service.parsing.body import parse_text
 
 MAX_USER_LENGTH = 256  # max characters of an end user's name
+# A client's `metadata`: up to 16 pairs of strings, with OpenAI's limits on their lengths.
+Labels = Annotated[dict[Annotated[str, Field(max_length=64)], Annotated[str, Field(max_length=512)]], Field(max_length=16)]
 
 
 class JobFields(BaseModel):
