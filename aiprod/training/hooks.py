@@ -4,21 +4,30 @@ The hooks are the functions and settings that the trainer needs for one architec
 """
 
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from aiprod_components.architectures import ARCHITECTURES
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
-from aiprod_components.families.training import Training
+
+if TYPE_CHECKING:  # imports torch, which checking a dataset does not need
+    from aiprod_components.families.training import Training
 
 
-def hooks_of(family: Family) -> Training[Family]:
-    """Return a family's training hooks. Raises InvalidRequestError, listing the trainable models, if the family cannot be trained."""
-    hooks = None if family.architecture.training is None else family.architecture.training.load()
-    error = hooks and hooks.find_error(family)  # why this family cannot be trained although its architecture can, or None
-    if hooks is None or error:
+def check_trainable(family: Family) -> None:
+    """Raise InvalidRequestError, listing the trainable models, if the family cannot be trained."""
+    architecture = family.architecture
+    error = architecture.training_error and architecture.training_error.load()(family)
+    if architecture.training is None or error:
         reason = f": {error}" if error else ""
         raise InvalidRequestError(f"{family.name} can be served but not trained here{reason}; {trainable_models_hint()}", field="model")
-    return hooks
+
+
+def hooks_of(family: Family) -> "Training[Family]":
+    """Return a family's training hooks. Raises InvalidRequestError if the family cannot be trained."""
+    check_trainable(family)
+    assert family.architecture.training is not None
+    return family.architecture.training.load()
 
 
 def trainable_models_hint() -> str:

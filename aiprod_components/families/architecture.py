@@ -105,6 +105,8 @@ class Architecture[F]:
     - `outline`: returns a family on the meta device, for `aiprod fit` (None: it cannot be rehearsed).
     - `is_placed_by_weights`: whether it computes here without an `outline`, so that the sizes of its weights decide its layout.
     - `training`: what `aiprod train` needs (None: it cannot be trained).
+    - `training_error`: returns why one of its families cannot be trained, or None.
+    - `trains_audio`: whether its `training` has `sound`. These two stand here, so that checking a dataset needs no torch.
     - `trainable_models`: the short names of published models that it trains, in addition to `names`.
     - `convert`: turns a single checkpoint file into a folder, for `aiprod convert`.
     - `warnings`: returns the client's warnings for a family, a request and its plan.
@@ -125,6 +127,8 @@ class Architecture[F]:
     without_weights: Lazy[Callable[[str, Mapping[str, Any]], F]] | None = None
     outline: Lazy[Callable[[F], F]] | None = None
     training: "Lazy[Training[F]] | None" = None
+    training_error: Lazy[Callable[[F], str | None]] | None = None
+    trains_audio: bool = False
     trainable_models: tuple[str, ...] = ()
     convert: Lazy[Callable[..., list[str]]] | None = None
     warnings: Lazy[Callable[[F, Any, Plan], list[str]]] | None = None

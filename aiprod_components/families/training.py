@@ -135,7 +135,6 @@ class Training[F]:
     - `network`: loads the denoiser.
     - `save`: writes a network with these unsharded weights, laid out as in the family's folder.
     - `defaults`: returns the settings for a family, given whether the run teaches a new word.
-    - `find_error`: returns why a family of this architecture cannot be trained, or None.
     - `warning`: returns why a family will not learn the clips that these frames come from, or None.
     - `experts`: the denoisers of a family, which are trained one after the other.
     - `codec`: encodes clips and captions. None: the serving stages do.
@@ -161,7 +160,6 @@ class Training[F]:
     network: Callable[[F, Placement], TrainedNetwork]
     save: Callable[[Any, Mapping[str, Tensor], Path], None]
     defaults: Callable[[F, bool], Defaults] = lambda family, teaches_word: Defaults()
-    find_error: Callable[[F], str | None] = lambda family: None
     warning: Callable[[F, Iterable[UInt8[np.ndarray, "H W 3"]]], str | None] = lambda family, frames: None
     experts: Callable[[F], Sequence[Expert[F]]] = lambda family: (Expert(family),)
     codec: Callable[[F, torch.device], Codec] | None = None

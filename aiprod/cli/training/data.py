@@ -21,6 +21,7 @@ from aiprod.cli.training.split import split
 from aiprod.cli.training.workers import Workers, data_workers
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.hub.repositories import fetch_folder, is_named
+from deployments.fast_imports import without_gc
 
 if TYPE_CHECKING:
     from aiprod.training.data.cache import Example
@@ -73,13 +74,14 @@ def check(
 ) -> None:
     """Decode every file once, and say what is trained of it, or why it is left out."""
     with err.status("looking at the files"):
-        from aiprod.cli.videos.inprocess import family_for_planning
-        from aiprod.training.data.buckets import make_buckets
-        from aiprod.training.data.check import check_clips, trains_audio
-        from aiprod.training.data.files import printable_name
-        from aiprod.training.data.prompts import with_prompts
-        from aiprod.training.data.rows import read_rows
-        from aiprod.training.data.sheet import choose_sheet_path, make_sheet, save_sheet
+        with without_gc():
+            from aiprod.cli.videos.inprocess import family_for_planning
+            from aiprod.training.data.buckets import make_buckets
+            from aiprod.training.data.check import check_clips, trains_audio
+            from aiprod.training.data.files import printable_name
+            from aiprod.training.data.prompts import with_prompts
+            from aiprod.training.data.rows import read_rows
+            from aiprod.training.data.sheet import choose_sheet_path, make_sheet, save_sheet
 
         family = family_for_planning(model)
         rows = [with_prompts(row, family) for row in read_rows(clips, encoding=encoding)]

@@ -8,7 +8,7 @@ import math
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
-from aiprod.training.hooks import hooks_of
+from aiprod.training.hooks import check_trainable
 from aiprod_components.calls import Denoise, Sample
 from aiprod_components.families.base import Family
 from aiprod_components.media.films import VideoFileInfo
@@ -35,7 +35,7 @@ class NoBucket:
 
 def trained_shape(family: Family) -> VideoShape:
     """Return the size and length that the family's default pipeline asks the denoiser for."""
-    hooks_of(family)  # raises for a model that cannot be trained
+    check_trainable(family)
     # A model that requires input images cannot be planned from a prompt alone. Such a model samples in one pass,
     # so its denoiser works at the default video size.
     if family.required_fields:

@@ -14,7 +14,7 @@ from aiprod.training.data.files import printable_name
 from aiprod.training.data.inspection import Inspection, Pixels, inspect_files
 from aiprod.training.data.parts import columns_selecting_part
 from aiprod.training.data.rows import Row
-from aiprod.training.hooks import hooks_of
+from aiprod.training.hooks import check_trainable
 from aiprod_components.errors import InvalidMediaError, with_hint
 from aiprod_components.families.base import Family
 from aiprod_components.media.films import VideoFileInfo, measure_peaks
@@ -100,7 +100,8 @@ def trains_audio(family: Family) -> bool:
 
     Raises InvalidRequestError if it learns nothing.
     """
-    return hooks_of(family).sound is not None
+    check_trainable(family)
+    return family.architecture.trains_audio
 
 
 def check_clips(

@@ -86,6 +86,7 @@ ARCHITECTURE = Architecture[Family](
     preloads=("diffusers.pipelines.pipeline_utils",),
     outline=Lazy(f"{__name__}.outline:outline"),
     training=Lazy(f"{__name__}.training:TRAINING"),
+    training_error=Lazy(f"{__name__}.trainable:find_training_error"),
     trainable_models=(
         "wan2.2-5b",
         "wan2.2-t2v",

@@ -18,7 +18,6 @@ from jaxtyping import Float
 from torch import Tensor, nn
 
 from aiprod_components.architectures.diffusers.family import TRANSFORMER_NOISE, DiffusersFamily
-from aiprod_components.architectures.diffusers.kinds import WAN, WAN_IMAGE, WAN_VACE
 from aiprod_components.architectures.diffusers.loras import wan_name
 from aiprod_components.architectures.diffusers.wan_codec import CONDITION_KEY, IMAGE_EMBEDS_KEY, WanCodec, as_latents, as_tokens
 from aiprod_components.architectures.hf.prepare import prepare_transformer
@@ -96,15 +95,6 @@ class WanNetwork:
         return rearrange(as_tokens(velocity), "b c t h w -> b (t h w) c")
 
 
-def _error(family: DiffusersFamily) -> str | None:
-    kind = family.kind
-    if kind.class_name is not None:
-        return f"training would undo the distillation of {kind.title}, and it takes the LoRAs of the Wan that it was made of"
-    if kind.pipeline == WAN_VACE:
-        return f"{kind.title} takes the LoRAs of the Wan 2.1 of its size"
-    return None if kind.pipeline in (WAN, WAN_IMAGE) else f"it is {kind.title}, and of diffusers' models only Wan is trained"
-
-
 def _experts(family: DiffusersFamily) -> Sequence[Expert[DiffusersFamily]]:
     if family.boundary is None:
         return (Expert(family),)
@@ -135,7 +125,6 @@ TRAINING = Training[DiffusersFamily](
     network=WanNetwork,
     save=save_transformer,
     defaults=lambda family, teaches_word: Defaults(sample_steps=SAMPLE_STEPS),
-    find_error=_error,
     experts=_experts,
     codec=WanCodec,
     shift=_shift,

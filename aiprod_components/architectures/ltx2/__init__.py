@@ -54,5 +54,6 @@ ARCHITECTURE = Architecture[Family](
     without_weights=Lazy(f"{__name__}.family:guess_family"),
     outline=Lazy(f"{__name__}.outline:outline"),  # builds the family on the meta device, for `aiprod fit`
     training=Lazy(f"{__name__}.training:TRAINING"),
+    trains_audio=True,
     convert=Lazy(f"{__name__}.convert:convert_file"),
 )
