@@ -2,8 +2,10 @@
 
 import json
 from collections.abc import Mapping
+from functools import cache
 from typing import Any
 
+from google.protobuf.descriptor import Descriptor
 from google.protobuf.json_format import Parse, ParseDict
 from google.protobuf.message import Message
 from google.protobuf.struct_pb2 import ListValue, Struct, Value
@@ -125,7 +127,34 @@ def to_message[Kind: Message](record: Mapping[str, Any], kind: type[Kind]) -> Ki
 
 
 def video_message(video: videos.Video) -> Video:
-    return to_message({**video, "status": video["status"].upper()}, Video)
+    """Convert a video by the message's constructor, which is several times as fast as `ParseDict`."""
+    record = {**video, "status": video["status"].upper()}
+    try:
+        return Video(**_known_fields(record, Video.DESCRIPTOR))
+    except TypeError, ValueError:  # only `ParseDict` converts values, such as a stored 5.0 for an integer
+        return to_message(record, Video)
+
+
+def _known_fields(record: Mapping[str, Any], message: Descriptor) -> dict[str, Any]:
+    """Return a record without the fields that its message lacks, at any depth."""
+    known = {name: record[name] for name in _field_names(message) & record.keys()}
+    for name, inner in _inner_messages(message).items():
+        if isinstance(value := known.get(name), Mapping):
+            known[name] = _known_fields(value, inner)
+        elif value:
+            known[name] = [_known_fields(item, inner) for item in value]
+    return known
+
+
+@cache
+def _field_names(message: Descriptor) -> frozenset[str]:
+    return frozenset(message.fields_by_name)
+
+
+@cache
+def _inner_messages(message: Descriptor) -> dict[str, Descriptor]:
+    """Return the fields that hold messages, without maps."""
+    return {field.name: inner for field in message.fields if (inner := field.message_type) and not inner.GetOptions().map_entry}
 
 
 def model_message(record: Mapping[str, Any]) -> Model:
