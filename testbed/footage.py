@@ -39,11 +39,13 @@ def phone_photo() -> bytes:
     return file.getvalue()
 
 
-def phone_clip(count: int = 160, *, width: int = 1920, height: int = 1080, frame_rate: int = 30, has_sound: bool = False) -> bytes:
-    """Return an mp4 of so many frames, at 15 Mbit a second. Its sound is noise."""
+def phone_clip(
+    count: int = 160, *, width: int = 1920, height: int = 1080, frame_rate: int = 30, has_sound: bool = False, bits_per_second: str = "15M"
+) -> bytes:
+    """Return an mp4 of so many frames. Its sound is noise."""
     file = io.BytesIO()
     with av.open(file, "w", format="mp4") as container:
-        stream = container.add_stream("libx264", rate=frame_rate, options={"b": "15M", "preset": "superfast"})
+        stream = container.add_stream("libx264", rate=frame_rate, options={"b": bits_per_second, "preset": "superfast"})
         stream.width = width
         stream.height = height
         if has_sound:

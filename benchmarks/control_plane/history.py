@@ -76,7 +76,7 @@ def _measure(client: httpx2.Client, args: ApiArgs, options: Any) -> dict[int, di
     users = (f"user{number}" for number in range(1, 99))
     result: dict[int, dict[str, Any]] = {}
     for numbers in (range(options.jobs // 10), range(options.jobs // 10, options.jobs)):
-        _copy_job(database, original, numbers)
+        copy_job(database, original, numbers)
         rounds = [{name: _time_requests(client, path, options.requests) for name, path in REQUESTS.items()} for _ in range(options.repeats)]
         erasures = [_time_erasure(client, args, next(users), "--no-rewrite") for _ in range(options.repeats)]
         slowest_poll = _time_polls_beside_reports(client)
@@ -95,7 +95,7 @@ def _measure(client: httpx2.Client, args: ApiArgs, options: Any) -> dict[int, di
     return result
 
 
-def _copy_job(database: Database, original: str, numbers: range) -> None:
+def copy_job(database: Database, original: str, numbers: range) -> None:
     """Copy a completed job's rows. Each end user's jobs are spread over all of these."""
     first_user = numbers.start // JOBS_PER_USER
     users = len(numbers) // JOBS_PER_USER
@@ -106,6 +106,7 @@ def _copy_job(database: Database, original: str, numbers: range) -> None:
         number = counter.c.n
         video = "video_" + cast(10**9 + number * 2_654_435_761 % (9 * 10**9), Text) + "0" * 22  # scattered, as random ids are
         own: dict[str, Any] = dict.fromkeys(("created_at", "started_at", "completed_at", "ended_at"), began + number * 0.1)
+        own["idempotency_key"] = video
         own |= {"id": video, "job": video, "day": literal(int(began // DAY)), "end_user": "user" + cast(first_user + number % users, Text)}
         with database.write(durable=False) as connection:
             if database.engine.name == "sqlite":
