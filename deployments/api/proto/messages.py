@@ -3,7 +3,7 @@
 import json
 from collections.abc import Mapping
 from functools import cache
-from typing import Any
+from typing import Any, cast
 
 from google.protobuf.descriptor import Descriptor
 from google.protobuf.json_format import Parse, ParseDict
@@ -130,7 +130,7 @@ def video_message(video: videos.Video) -> Video:
     """Convert a video by the message's constructor, which is several times as fast as `ParseDict`."""
     record = {**video, "status": video["status"].upper()}
     try:
-        return Video(**_known_fields(record, Video.DESCRIPTOR))
+        return Video(**_known_fields(record, cast(Descriptor, Video.DESCRIPTOR)))
     except TypeError, ValueError:  # only `ParseDict` converts values, such as a stored 5.0 for an integer
         return to_message(record, Video)
 
