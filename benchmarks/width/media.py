@@ -77,7 +77,7 @@ def interpolation(folder: Path, new_frames: int) -> Pairs:
 
     def halfway(frame: np.ndarray, other: np.ndarray) -> np.ndarray:
         source, target = (cv2.cvtColor(cv2.resize(each, (small_width, small_height)), cv2.COLOR_RGB2GRAY) for each in (other, frame))
-        flow = np.mean([dis.calc(source, target, None) for dis in estimators], axis=0)  # pyright: ignore
+        flow = np.asarray(np.mean([dis.calc(source, target, None) for dis in estimators], axis=0))  # pyright: ignore
         moved = places + cv2.resize(flow, (WIDTH, HEIGHT)) * np.float32(WIDTH / small_width / 2)
         return cv2.remap(frame, moved, None, cv2.INTER_CUBIC)  # pyright: ignore
 

@@ -1,4 +1,4 @@
-"""Format the results for benchmarks/features.md."""
+"""Format the results for benchmarks/feature-costs.md."""
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
@@ -36,7 +36,7 @@ def describe(result: Mapping[str, Any]) -> str:
     lines = [_line(groups[key]) for key in dict.fromkeys((row["feature"], row["interface"]) for row in rows)]
     heads = ("feature", "interface", "sizes", "our ms", "bare ms", "ratio", "ratio on PostgreSQL and a bucket")
     loads = [row["load"] for row in rows]
-    rounds = min(row["rounds"] for row in rows)
+    rounds = " or ".join(map(str, sorted({row["rounds"] for row in rows})))
     busy = f"The load average was {min(loads):g} to {max(loads):g}."
     return f"Medians of {rounds} pairs in turns. {measured(result)} {busy}\n\n{table(heads, lines)}"
 
