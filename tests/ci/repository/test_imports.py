@@ -59,12 +59,27 @@ for name in ("text_encoder", "denoiser", "upsampler", "refiner", "audio_decoder"
 stages["text_encoder"].run(EncodePrompt("a red ball", None), NoProgress())
 print(*set(sys.argv[1:]) & sys.modules.keys())
 """
+DATA_CHECK = """
+import sys
+from aiprod.cli.main import app
+
+assert not app(["data", "check", sys.argv[1]], standalone_mode=False)
+print("loaded:", *{"torch", "sqlalchemy"} & sys.modules.keys())
+"""
 NOT_IN_REPLICAS = ("transformers", "diffusers", "torch._dynamo", "sympy", "scipy", "triton", "sqlalchemy", "aiprod_components.pipelines")
 
 
 def test_the_miniatures_replicas_start_without_what_only_other_processes_need() -> None:
     ran = subprocess.run([sys.executable, "-c", REPLICA, *NOT_IN_REPLICAS], check=True, stdout=subprocess.PIPE, text=True)
     assert ran.stdout.split() == []
+
+
+def test_checking_a_dataset_loads_neither_torch_nor_the_job_database(tmp_path: Path) -> None:
+    (clips := tmp_path / "clips").mkdir()
+    (clips / "ball.png").write_bytes(picture(width=128, height=128))
+    (clips / "ball.txt").write_text("a red ball")
+    ran = subprocess.run([sys.executable, "-c", DATA_CHECK, str(clips)], check=True, stdout=subprocess.PIPE, text=True)
+    assert ran.stdout.splitlines()[-1] == "loaded:"
 
 
 def test_only_stages_load_torch(tmp_path: Path) -> None:

@@ -21,6 +21,12 @@ def test_all_that_a_record_names_can_be_loaded(name):
     assert record.stages.keys() <= STAGES.keys() and set(record.pipelines) <= PIPELINES.keys()
 
 
+@pytest.mark.parametrize("name", [name for name in SUBPACKAGES if ARCHITECTURES[name].training])
+def test_a_record_says_whether_its_training_learns_audio(name):
+    record = ARCHITECTURES[name]
+    assert record.trains_audio == (record.training.load().sound is not None)
+
+
 def test_every_stage_and_pipeline_belongs_to_an_architecture():
     assert {stage for each in ARCHITECTURES.values() for stage in each.stages} == STAGES.keys()
     assert {pipeline for each in ARCHITECTURES.values() for pipeline in each.pipelines} == PIPELINES.keys()

@@ -4,8 +4,10 @@ import json
 from pathlib import Path
 
 import pytest
+from google.protobuf.json_format import ParseDict
 from pydantic import TypeAdapter
 
+from aiprod_client import video_pb2 as pb
 from aiprod_client.responses import video_of
 from deployments.api.proto.messages import video_message
 from deployments.api.reference import describe_miniature, make_reference
@@ -59,6 +61,15 @@ def test_a_video_has_exactly_the_documented_fields_for_every_client(api):
     for read in (video_of, video_message):
         assert (read(extension).extended_from_video_id, read(extension).stream_broken) == (source["id"], True)
         assert not read(finished).extended_from_video_id and not read(finished).stream_broken
+
+
+@pytest.mark.parametrize("seed", [7, 7.0])
+def test_a_videos_message_is_what_protobufs_parser_makes_of_its_json(api, seed):
+    """A newer release may have stored fields that the messages lack, and an older one a whole number as a float."""
+    video = made(api, metadata={"order": "12"})
+    receipt = {"step": "draft", "ranks": [0, 1], "newer": 1, "loras": [{"name": "a", "newer": 1}], "verdict": {"scores": {"nudity": 0.5}}}
+    video |= {"seed": seed, "stages": [receipt], "error": {"code": "internal", "newer": 1}, "newer": 1}
+    assert video_message(video) == ParseDict({**video, "status": "QUEUED"}, pb.Video(), ignore_unknown_fields=True)
 
 
 def test_every_answer_in_json_has_a_named_schema(api):
