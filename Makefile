@@ -113,6 +113,7 @@ bench: $(DEVELOPMENT)  ## measure the speed on this machine, in several hours: b
 	$(BIN)/python -m benchmarks.control_plane soak
 	$(BIN)/python -m benchmarks.control_plane routing
 	$(BIN)/python -m benchmarks.control_plane overload
+	$(BIN)/python -m benchmarks.width --save yes
 	$(BIN)/python -m benchmarks.serving.startup
 	$(BIN)/python -m benchmarks.serving.servers
 	$(if $(SGLANG),$(BIN)/python -m benchmarks.rivals --sglang $(SGLANG))

@@ -118,6 +118,7 @@ nav:
           - benchmarks/server.md
           - benchmarks/sglang.md
           - benchmarks/control-plane.md
+          - benchmarks/feature-costs.md
           - benchmarks/gpu-times.md
           - benchmarks/simulated-gpus.md
           - benchmarks/planner.md

@@ -21,6 +21,7 @@ from benchmarks.measuring import RESULTS, ROOT, measured, read, table, write_par
 from benchmarks.rivals.figures import side_by_side
 from benchmarks.scaling.ranks import describe as describe_ranks
 from benchmarks.sizing import true_size
+from benchmarks.width.page import describe as describe_width
 
 PLOT = ROOT / "benchmarks/speed_growth.png"
 QUALITY = ROOT / "docs/quality.json"
@@ -60,6 +61,7 @@ def main() -> None:
         "pipelines": by_pipeline(read("pipelines")),
         "growth": grown(growth),
         **control_plane_parts(),
+        "width": describe_width(read("width")),
         "true_size": true_size.section(true_size.read_results()),
         "true_size published": true_size.comparison(read("true_size_published")),
         "idle_gpus": describe_idle_gpus(read("idle_cards")),

@@ -1,4 +1,4 @@
-"""The commands of benchmarks/gpu-times.md that count operations, and so need no idle machine."""
+"""The commands of the benchmarks' pages that need no idle machine, since they count operations or their times are not checked."""
 
 from itertools import takewhile
 
@@ -21,6 +21,12 @@ def test_published_work_computes_to_the_seconds_that_the_docs_state(reader):
     stated = computed_seconds((ROOT / "benchmarks/gpu-times.md").read_text(encoding="utf-8"))
     assert len(computed) == len(PUBLISHED)
     assert computed == pytest.approx(stated, rel=0.02), "run python -m benchmarks.sizing.true_size published --write"
+
+
+@runs("feature-costs: benchmarks.width")
+def test_one_feature_is_measured_by_its_name(reader):
+    (row,) = (line for line in reader.type_next().splitlines() if "ratio" in line)
+    assert row.startswith("GIF, Python API, 2 frames: ")
 
 
 def computed_seconds(text):
