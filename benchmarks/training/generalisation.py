@@ -79,8 +79,8 @@ def main() -> None:
     sys.stdout.write(json.dumps(figures, indent=2) + "\n")
     strip.save(folder / "strip.png")
     if options.withheld == "final":
-        strip.save(ROOT / "docs/generalisation.png")
         save("generalisation", {"prompts": options.prompts, "settings": options.settings, **figures}, packages=("torch",))
+        strip.save(ROOT / "docs/generalisation.png")  # afterwards, or the result would note uncommitted changes
 
 
 def draw_scene(pairs: Collection[Pair], rng: random.Random) -> Scene:
