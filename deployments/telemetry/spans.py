@@ -4,7 +4,6 @@ import hashlib
 import secrets
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import lru_cache
 from typing import Any
 
 from opentelemetry.trace import format_span_id, format_trace_id, get_current_span
@@ -20,7 +19,6 @@ class TraceContext:
     sampled: bool
 
     @classmethod
-    @lru_cache(maxsize=256)  # each step of a job reads the same header several times
     def parse(cls, header: str | None) -> "TraceContext | None":
         """Read a traceparent header. Return None if it is missing or invalid; the caller then starts a new trace, as W3C recommends."""
         extracted = TraceContextTextMapPropagator().extract({"traceparent": header or ""})
