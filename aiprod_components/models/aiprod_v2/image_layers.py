@@ -71,7 +71,7 @@ class ImageLayers(nn.Module):
 
     def stem(self, latents: Cells, modulation: PerLatent) -> tuple[Cells, StemOutputs]:
         """Return the features of each latent, and what the head needs."""
-        cells = _split(latents @ self.to_cells, CELLS_PER_SIDE)
+        cells = _split(latents.contiguous() @ self.to_cells, CELLS_PER_SIDE)
         padded = torch.cat([cells[:, :1], cells, cells[:, -1:]], dim=1)
         with_neighbours_in_time = torch.cat([padded[:, :-2], cells, padded[:, 2:]], dim=-1)
         fine = self._convolve(0, self.enter(with_neighbours_in_time), modulation)
