@@ -44,6 +44,7 @@ class BackboneConfig:
     pooled_text: bool = False  # whether the mean of the prompt's embeddings modulates all blocks, as the noise level does
     absolute_positions: bool = False  # whether each token is told where it lies, beside the rotary embedding's distances
     image_layers: bool = False  # whether a stem and a head convolve the latents' image; see `aiprod_v2/image_layers.py`
+    predicts_clean: bool = False  # whether the velocity follows from predicted clean latents; see `aiprod_v2/clean_prediction.py`
 
 
 @dataclass(frozen=True)

@@ -1,9 +1,9 @@
 """Train a new model on rendered clips by the public command, and let the judge read its videos for prompts that it has never seen.
 
-python -m benchmarks.training.generalisation --folder FOLDER [--prompts 200 --withheld development --settings "complex.steps=9000"]
+python -m benchmarks.training.generalisation --folder FOLDER [--seed 0 --prompts 200 --withheld development --settings "complex.steps=9000"]
 
 Repeating it resumes. Tune with `--withheld development`. Only `--withheld final`, which has other pairs, another phrasing and other seeds,
-writes results/generalisation.json and docs/generalisation.png.
+writes results/generalisation_seed_N.json, and for seed 0 docs/generalisation.png.
 """
 
 import json
@@ -63,12 +63,13 @@ SHOWN = 8  # videos in the strip
 
 
 def main() -> None:
-    options = read_options(__doc__, folder="build/generalisation", prompts=200, withheld="development", settings="")
+    options = read_options(__doc__, folder="build/generalisation", seed=0, prompts=200, withheld="development", settings="")
     folder = Path(options.folder)
     clips = training_clips()
     write_clips(clips, folder / "clips")
     own = [
         "--part=distilled",
+        f"seed={options.seed}",
         f"text_encoder={SUGGESTED_MODEL}",
         f"size.width={SIDE}",
         f"size.height={SIDE}",
@@ -79,8 +80,10 @@ def main() -> None:
     sys.stdout.write(json.dumps(figures, indent=2) + "\n")
     strip.save(folder / "strip.png")
     if options.withheld == "final":
-        save("generalisation", {"prompts": options.prompts, "settings": options.settings, **figures}, packages=("torch",))
-        strip.save(ROOT / "docs/generalisation.png")  # afterwards, or the result would note uncommitted changes
+        result = {"prompts": options.prompts, "settings": options.settings, **figures}
+        save(f"generalisation_seed_{options.seed}", result, packages=("torch",))
+        if options.seed == 0:
+            strip.save(ROOT / "docs/generalisation.png")  # afterwards, or the result would note uncommitted changes
 
 
 def draw_scene(pairs: Collection[Pair], rng: random.Random) -> Scene:

@@ -16,7 +16,7 @@ HEAD_WIDTH_MULTIPLE = 8  # which attention kernels need
 OPEN_GATE = 0.3
 RESTORER_WIDTH = 32
 BLOCKS_PER_SCALE = 4  # with open gates, so many blocks need no scaling of their input
-VIDEO_FIELDS = {"pooled_text", "absolute_positions", "image_layers"}
+VIDEO_FIELDS = {"pooled_text", "absolute_positions", "image_layers", "predicts_clean"}
 
 
 class Design(Strict):
@@ -33,10 +33,11 @@ class Design(Strict):
     restorer: bool = False  # restore the detail of those frames, also in the upsampler; see `Restorer`
     vae_networks: bool = True  # give the VAE the specification's encoder and decoder, beside its linear path
     open_gates: bool = False  # let the blocks of the denoiser count from the first step, and scale its input by a quarter as much
-    # These three are for the denoiser and the refiner, and `BackboneConfig` explains them.
+    # These four are for the denoiser and the refiner, and `BackboneConfig` explains them.
     pooled_text: bool = False
     absolute_positions: bool = False
     image_layers: bool = False
+    predicts_clean: bool = False
 
     @model_validator(mode="after")
     def _has_a_vae_that_learns(self) -> Self:
@@ -113,4 +114,5 @@ RECOMMENDED = Design(
     pooled_text=True,
     absolute_positions=True,
     image_layers=True,
+    predicts_clean=True,
 )

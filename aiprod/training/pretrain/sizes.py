@@ -125,7 +125,7 @@ TINY = Size(
         "vae": 1500,
         "simple": 200,
         "compound": 200,
-        "complex": 6000,
+        "complex": 7000,
         "edge_cases": 100,
         "refinement": 50,
         "upsampler": 200,
@@ -144,7 +144,7 @@ TINY = Size(
     },
     vae_crop=Crop(num_frames=9, side=64),
     upsampler_crop=Crop(num_frames=5, side=128),
-    sigmas=NoiseLevels(mean=1.4, std=1.2, highest=0.04),
+    sigmas=NoiseLevels(mean=1.7, std=1.2, highest=0.04),
     drafts=Drafts(blur=0.05, lowest=0.08, highest=0.15),
     rank=32,
     trajectories=480,
@@ -154,7 +154,7 @@ TINY = Size(
     camera_spans=1000,
     refinement_sigmas=(0.1, 0.05, 0.0),  # started at a higher level, this small refiner overlays a static texture
     rates=dict.fromkeys(("vae", "simple", "compound", "complex"), 4e-3) | {"upsampler": 5e-4},
-    batches={"vae": 4},
+    batches={"vae": 4, "complex": 24},
     untuned_steps={"vae": 400, "upsampler": 1500},
 )
 

@@ -19,6 +19,7 @@ from aiprod_components.diffusion.conditioning import GuideTokens, pad_rows_to_pa
 from aiprod_components.kernels.attention import attention
 from aiprod_components.kernels.blocks import Rotation, added_and_modulated, added_and_normed, ended, modulated, normed_heads, rotated
 from aiprod_components.kernels.convolution import Conv3d
+from aiprod_components.models.aiprod_v2.clean_prediction import INITIAL_LOG_VARIANCE, expected_velocity
 from aiprod_components.models.aiprod_v2.image_layers import FEATURES, ImageLayers, PerLatent, StemOutputs
 from aiprod_components.models.configs import BackboneConfig
 
@@ -232,7 +233,7 @@ class Prompt(NamedTuple):
 class BlockInputs(NamedTuple):
     """What all blocks of a pass get besides the tokens. `grid` is that of the patches, which cover `columns` latents.
 
-    `latents` are the values of the grid's tokens, where the backbone passes them on. `stem` is for the image layers' head.
+    `latents` and `sigmas` are the values and noise levels of the grid's tokens. `stem` is for the image layers' head.
     """
 
     embedded: Float[Tensor, "B N W"]
@@ -241,7 +242,8 @@ class BlockInputs(NamedTuple):
     prompt: Prompt
     grid: tuple[int, int, int]
     columns: int
-    latents: Float[Tensor, "B G C"] | None
+    latents: Float[Tensor, "B G C"]
+    sigmas: Float[Tensor, "B G"]
     stem: StemOutputs | None = None
 
     def select(self, rows: list[int]) -> "BlockInputs":
@@ -253,7 +255,8 @@ class BlockInputs(NamedTuple):
             time=self.time[rows],
             rope=(cos[rows], sin[rows]),
             prompt=Prompt(embeds[rows], mask[rows]),
-            latents=None if self.latents is None else self.latents[rows],
+            latents=self.latents[rows],
+            sigmas=self.sigmas[rows],
             stem=None,
         )
 
@@ -343,6 +346,7 @@ class HybridBackbone(nn.Module):
 
     Much of a velocity is the noise in its own latent. Where a token has nearly as many numbers as the backbone is wide, carrying that
     through the blocks would leave little room for anything else. So `passed` weights each channel by the noise level, beside them.
+    With `predicts_clean`, the output layers give clean latents and their variance instead, from which that weight follows.
     """
 
     def __init__(self, config: BackboneConfig) -> None:
@@ -358,15 +362,16 @@ class HybridBackbone(nn.Module):
         self.convolution_blocks = nn.ModuleList([ConvolutionBlock(config) for _ in range(config.convolution_blocks)])
         self.leave_modulation = nn.Linear(width, 2 * width)
         self.leave = nn.Linear(width, numbers)
-        self.passed = nn.Linear(width, numbers) if config.passes_latents else None
+        self.passed = nn.Linear(width, numbers) if config.passes_latents and not config.predicts_clean else None
+        self.leave_variance = nn.Linear(width, numbers) if config.predicts_clean else None
         self.pool = nn.Linear(config.text_width, width) if config.pooled_text else None
         self.absolute = AbsolutePositions(width) if config.absolute_positions else None
         self.image = ImageLayers(config.latent_channels, embedding_width=width) if config.image_layers else None
         if config.image_layers:
             self.from_stem = nn.Linear(config.patch * FEATURES, width, bias=False)
             self.to_head = nn.Linear(width, config.patch * FEATURES, bias=False)
-        # At first the prediction is zero, which keeps early training stable.
-        for layer in filter(None, (self.time.to_modulation, self.leave_modulation, self.leave, self.passed)):
+        # At first the output layers give zero, which keeps early training stable.
+        for layer in filter(None, (self.time.to_modulation, self.leave_modulation, self.leave, self.passed, self.leave_variance)):
             nn.init.zeros_(layer.weight)
             nn.init.zeros_(layer.bias)
 
@@ -391,7 +396,6 @@ class HybridBackbone(nn.Module):
         if prompt.embeds.is_cuda:
             prompt = prompt.padded()
         size = math.prod(tokens.grid)
-        latents = None if self.passed is None else tokens.values[:, :size]
         x = self.enter(tokens.values)
         if self.absolute is not None:
             x = x + self.absolute(tokens.positions, context.size)
@@ -403,7 +407,8 @@ class HybridBackbone(nn.Module):
             x = x + F.pad(self.from_stem(in_rows.reshape(len(x), size, -1)), (0, 0, 0, x.shape[1] - size))  # guides have no image
         if self.config.input_scale != 1:
             x = x * self.config.input_scale
-        return x, BlockInputs(embedded, time, self.rotary(tokens.positions), prompt, tokens.grid, columns, latents, stem)
+        rope = self.rotary(tokens.positions)
+        return x, BlockInputs(embedded, time, rope, prompt, tokens.grid, columns, tokens.values[:, :size], tokens.sigmas[:, :size], stem)
 
     def _per_latent(self, by_group: Float[Tensor, "B G C"], tokens: Tokens, *, columns: int) -> PerLatent:
         """Spread the values of groups of tokens over the grid of latents, with as few copies as broadcasting allows."""
@@ -439,14 +444,21 @@ class HybridBackbone(nn.Module):
         embedded = shared.embedded[:, :groups]
         shift, scale = self.leave_modulation(embedded).chunk(2, dim=-1)
         normal = modulated(x[:, :size], shift, scale)
-        velocity = self.leave(normal)
-        if self.passed is not None and shared.latents is not None:
+        output = self.leave(normal)
+        if self.passed is not None:
             by_group = rearrange(shared.latents, "b (g n) c -> b g n c", g=groups) * self.passed(embedded)[:, :, None]
-            velocity = velocity + rearrange(by_group, "b g n c -> b (g n) c")
-        velocity = self._on_latents(velocity, shared)
+            output = output + rearrange(by_group, "b g n c -> b (g n) c")
+        output = self._on_latents(output, shared)
         if self.image is not None and shared.stem is not None:
-            velocity = velocity + self.image.head(self._on_latents(self.to_head(normal), shared), shared.stem)
-        return velocity.flatten(1, 3)
+            output = output + self.image.head(self._on_latents(self.to_head(normal), shared), shared.stem)
+        if self.leave_variance is not None:
+            output = expected_velocity(
+                self._on_latents(shared.latents, shared),
+                sigmas=self._on_latents(shared.sigmas[..., None].expand(-1, -1, self.config.patch), shared),
+                mean=output,
+                log_variance=self._on_latents(self.leave_variance(normal), shared).float() + INITIAL_LOG_VARIANCE,
+            )
+        return output.flatten(1, 3)
 
     def _on_latents(self, by_token: Float[Tensor, "B N P"], shared: BlockInputs) -> Float[Tensor, "B T H W C"]:
         """Divide the numbers of each token among its latents."""

@@ -61,8 +61,11 @@ class ImageLayers(nn.Module):
 
     @torch.no_grad()
     def set_code(self, code: LinearCode) -> None:
-        """Take the image of each channel from the VAE's linear code."""
-        blocks = code.basis / code.basis.square().sum(dim=0)  # the basis is orthogonal, so this inverts it
+        """Take the image of each channel from the VAE's linear code.
+
+        All get the same strength, so the image is sharpened, and its noise is white. In the true image, noise shows as tiles.
+        """
+        blocks = F.normalize(code.basis, dim=0)
         pattern = "(t dt y i dy x j dx c) k -> k (y x t i j c)"
         cells = reduce(blocks, pattern, "mean", t=2, y=CELLS_PER_SIDE, x=CELLS_PER_SIDE, i=2, j=2, dy=2, dx=2, c=3)
         cells = cells / cells.square().sum(dim=0).mean().sqrt()  # so that noise keeps its variance
@@ -79,7 +82,7 @@ class ImageLayers(nn.Module):
         return _join(coarse, 2), StemOutputs(fine, coarse, modulation)
 
     def head(self, features: Cells, stem: StemOutputs) -> Cells:
-        """Return what to add to each latent's velocity."""
+        """Return what to add to the output for each latent."""
         coarse = self._convolve(2, stem.coarse + _split(features, 2), stem.modulation)
         coarse = self._convolve(3, coarse, stem.modulation)
         fine = self._convolve(4, stem.fine + _split(self.up(coarse), 2), stem.modulation)
