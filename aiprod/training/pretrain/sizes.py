@@ -153,7 +153,7 @@ TINY = Size(
     control_spans=32,
     camera_spans=1000,
     refinement_sigmas=(0.1, 0.05, 0.0),  # started at a higher level, this small refiner overlays a static texture
-    rates=dict.fromkeys(("vae", "simple", "compound", "complex"), 4e-3) | {"upsampler": 5e-4},
+    rates={"vae": 4e-3, "simple": 4e-3, "compound": 4e-3, "complex": 3e-3, "upsampler": 5e-4},
     batches={"vae": 4, "complex": 24},
     untuned_steps={"vae": 400, "upsampler": 1500},
 )
