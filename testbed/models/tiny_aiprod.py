@@ -46,7 +46,7 @@ PLAIN = replace(
     text_width=TEXT_WIDTH,
 )
 AUDIO = replace(PLAIN, width=24, attention_blocks=2, convolution_blocks=0, patch=1, passes_latents=False)
-BACKBONE = replace(PLAIN, pooled_text=True, absolute_positions=True, image_layers=True)  # as in a new model
+BACKBONE = replace(PLAIN, pooled_text=True, absolute_positions=True, image_layers=True, predicts_clean=True)  # as in a new model
 CONFIGS: dict[str, Any] = {
     "vae": replace(
         specified.VAE,

@@ -101,18 +101,19 @@ def test_the_optimizer_makes_orthogonal_updates_in_any_memory_format(memory_form
     assert singular.min() > 0.5 * singular.max() > 0
 
 
-@pytest.mark.parametrize("shape", [(16, 40), (40, 16)])
-def test_muon_moves_weights_as_pytorchs_own_does(shape: tuple[int, int]):
+def test_muon_moves_weights_as_pytorchs_own_does():
     torch.manual_seed(0)
-    ours, theirs = (nn.Parameter(torch.ones(shape)) for _ in range(2))
+    shapes = [(16, 40), (40, 16), (16, 40), (40, 16), (16, 40)]
+    ours, theirs = ([nn.Parameter(torch.ones(shape)) for shape in shapes] for _ in range(2))
     optimizers = (
-        Muon([ours], weight_decay=0.1, dtype=torch.bfloat16),
-        torch.optim.Muon([theirs], weight_decay=0.1, adjust_lr_fn="match_rms_adamw"),
+        Muon(ours, weight_decay=0.1, dtype=torch.bfloat16),
+        torch.optim.Muon(theirs, weight_decay=0.1, adjust_lr_fn="match_rms_adamw"),
     )
     for _ in range(3):
-        gradient = torch.randn(shape)
-        for parameter, optimizer in zip((ours, theirs), optimizers, strict=True):
-            parameter.grad = gradient
+        gradients = [100**number * torch.randn(shape) for number, shape in enumerate(shapes)]  # no matrix may scale another
+        for parameters, optimizer in zip((ours, theirs), optimizers, strict=True):
+            for parameter, gradient in zip(parameters, gradients, strict=True):
+                parameter.grad = gradient
             optimizer.param_groups[0]["lr"] = 0.1
             optimizer.step()
     torch.testing.assert_close(ours, theirs, rtol=0, atol=2e-3)  # a few roundings of bfloat16, in another order

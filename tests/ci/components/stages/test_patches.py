@@ -160,7 +160,7 @@ def test_no_token_spans_two_rows_or_two_guides():
 
 @WIDTHS
 def test_passed_latents_return_to_their_own_place(columns):
-    backbone, video = drawn_network(BACKBONE), video_of(columns)
+    backbone, video = drawn_network(replace(BACKBONE, predicts_clean=False)), video_of(columns)
     for weight in (*backbone.leave.parameters(), backbone.image.leave.weight, backbone.passed.weight):
         weight.zero_()
     backbone.passed.bias.fill_(1.0)

@@ -14,7 +14,7 @@ from tests.support.components.models.backbone import CONFIG, SIZE, some_context,
 from tests.support.components.models.untrained import randomized
 from tests.support.seeds import seeded as seeded
 
-NEW = replace(CONFIG, pooled_text=True, absolute_positions=True, image_layers=True)
+NEW = replace(CONFIG, pooled_text=True, absolute_positions=True, image_layers=True, predicts_clean=True)
 
 
 def drawn(config):
@@ -34,6 +34,15 @@ def test_a_channel_of_the_code_shows_in_the_cell_where_its_pixels_lie():
     cells = rearrange(layers.to_cells, "1 (y x t i j c) -> y x t i j c", y=4, x=4, t=2, i=2, j=2)
     assert cells.nonzero().tolist() == [[1, 3, 1, 0, 1, 1]]
     torch.testing.assert_close(layers.to_cells @ layers.to_latents, torch.ones(1, 1))
+
+
+def test_all_channels_show_equally_whatever_their_scale_in_the_code():
+    blocks = torch.zeros(4, 16, 16, 3, 2)
+    blocks[..., 0, 0], blocks[..., 1, 1] = 0.1, 5.0
+    code, layers = LinearCode(2, time=4, space=16), ImageLayers(2, embedding_width=8)
+    code.basis.copy_(blocks.view(-1, 2))
+    layers.set_code(code)
+    torch.testing.assert_close(*layers.to_cells.norm(dim=1))
 
 
 @pytest.mark.parametrize("patch", [1, 2])
