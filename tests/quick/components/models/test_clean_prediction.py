@@ -33,7 +33,7 @@ def test_the_velocity_is_finite_for_any_prediction(dtype):
 @pytest.mark.parametrize("patch", [1, 2])
 @pytest.mark.parametrize("grid", [(2, 3, 4), (2, 4, 3)], ids=str)
 def test_a_certain_prediction_leaves_no_noise_after_the_last_step(patch, grid):
-    backbone = HybridBackbone(replace(CONFIG, predicts_clean=True, patch=patch))
+    backbone = HybridBackbone(replace(CONFIG, predicts_clean=True, patch=patch)).requires_grad_(False)
     backbone.leave.bias.fill_(0.7)
     backbone.leave_variance.bias.fill_(-100)
     tokens = replace(some_tokens(appended=24), grid=grid)
