@@ -35,7 +35,7 @@ class BackboneConfig:
     periods: tuple[float, float] = (0.25, 20.0)  # in time, in seconds
     pixel_periods: tuple[float, float] = (32.0, 4096.0)  # in space, in pixels
     patch: int = 1  # a token covers this many neighbouring latents of one row
-    passes_latents: bool = False  # whether a skip connection leads from the noisy latents to the output
+    passes_latents: bool = False  # whether a skip connection leads from the noisy latents to the output, unless `predicts_clean`
     cross_gate: bool = False  # whether cross-attention's output is multiplied by a learnt gate, which starts at zero
     # Tokens are multiplied by this factor before the first block. All blocks normalize their input, so the effect is
     # that every block's update is divided by this factor.

@@ -233,7 +233,7 @@ class Prompt(NamedTuple):
 class BlockInputs(NamedTuple):
     """What all blocks of a pass get besides the tokens. `grid` is that of the patches, which cover `columns` latents.
 
-    `latents` and `sigmas` are the values and noise levels of the grid's tokens. `stem` is for the image layers' head.
+    `latents` are the values of the grid's tokens, and `sigmas` is each latent's noise level. `stem` is for the image layers' head.
     """
 
     embedded: Float[Tensor, "B N W"]
@@ -243,7 +243,7 @@ class BlockInputs(NamedTuple):
     grid: tuple[int, int, int]
     columns: int
     latents: Float[Tensor, "B G C"]
-    sigmas: Float[Tensor, "B G"]
+    sigmas: Float[Tensor, "B T H X 1"]
     stem: StemOutputs | None = None
 
     def select(self, rows: list[int]) -> "BlockInputs":
@@ -408,7 +408,8 @@ class HybridBackbone(nn.Module):
         if self.config.input_scale != 1:
             x = x * self.config.input_scale
         rope = self.rotary(tokens.positions)
-        return x, BlockInputs(embedded, time, rope, prompt, tokens.grid, columns, tokens.values[:, :size], tokens.sigmas[:, :size], stem)
+        levels = given.sigmas[:, : math.prod(given.grid), None].unflatten(1, given.grid)
+        return x, BlockInputs(embedded, time, rope, prompt, tokens.grid, columns, tokens.values[:, :size], levels, stem)
 
     def _per_latent(self, by_group: Float[Tensor, "B G C"], tokens: Tokens, *, columns: int) -> PerLatent:
         """Spread the values of groups of tokens over the grid of latents, with as few copies as broadcasting allows."""
@@ -454,7 +455,7 @@ class HybridBackbone(nn.Module):
         if self.leave_variance is not None:
             output = expected_velocity(
                 self._on_latents(shared.latents, shared),
-                sigmas=self._on_latents(shared.sigmas[..., None].expand(-1, -1, self.config.patch), shared),
+                sigmas=shared.sigmas,
                 mean=output,
                 log_variance=self._on_latents(self.leave_variance(normal), shared).float() + INITIAL_LOG_VARIANCE,
             )

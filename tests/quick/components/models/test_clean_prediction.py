@@ -37,7 +37,7 @@ def test_a_certain_prediction_leaves_no_noise_after_the_last_step(patch, grid):
     backbone.leave.bias.fill_(0.7)
     backbone.leave_variance.bias.fill_(-100)
     tokens = replace(some_tokens(appended=24), grid=grid)
-    sigmas = torch.tensor([0.2, 0.9, 0.0, 0.0]).repeat_interleave(SIZE // 2).expand(2, -1)  # of two frames, and of the guides
+    sigmas = 0.2 + 0.8 * tokens.sigmas  # which differ within a patch too
     velocity = backbone(replace(tokens, sigmas=sigmas), some_context())
     clean = tokens.values[:, :SIZE] - sigmas[:, :SIZE, None] * velocity
     torch.testing.assert_close(clean, torch.full_like(clean, 0.7), rtol=0, atol=1e-3)  # the least variance keeps 1e-4 of a latent
