@@ -1,15 +1,19 @@
 """Choose the dtype, bfloat16 or float32, in which a device trains fastest."""
 
+from concurrent.futures import ThreadPoolExecutor
 from functools import cache
-from timeit import repeat
+from timeit import timeit
 
 import torch
-from torch import nn
+import torch.nn.functional as F
 
 from aiprod_components.devices.detection import lacks_bfloat16
+from aiprod_components.devices.plain_threads import make_thread_use_one_core
 from aiprod_components.errors import InvalidRequestError
 
-TIMED_RUNS = 4  # timed runs per dtype; the fastest counts, since warm-up and other programs only add time
+TIMED_SIDE = 320  # of the matrices; their product takes about a millisecond, so most runs are not interrupted
+MIN_SPEEDUP = 1.5  # of that product in bfloat16, since autocast also spends time on conversions
+TIMED_RUNS = 8  # timed runs per dtype; the fastest counts, since warm-up and other programs only add time
 
 
 def fastest_dtype(device: str) -> torch.dtype:
@@ -31,20 +35,20 @@ def check_precision(precision: str, *, device: str, way_out: str = "leave it out
 
 @cache
 def _fastest_on_cpu() -> torch.dtype:
-    """Time the forward and backward pass of a small network in both dtypes, and return the faster dtype.
+    """Time a matrix product in both dtypes, on one core, and return bfloat16 if it is clearly faster.
 
-    CPUs without instructions for bfloat16 emulate it, and are then up to 20 times slower than in float32.
+    CPUs without instructions for bfloat16 emulate it, and are then up to 20 times slower than in float32. With them, the product is
+    several times faster. A small network would gain too little for a busy machine to tell.
     """
-    # The backward pass needs gradients, even if the caller is in inference mode. `fork_rng` restores the caller's random state.
-    with torch.inference_mode(False), torch.enable_grad(), torch.random.fork_rng(devices=[]):
-        # The input is small, because this is timed at every start of training, and a large emulated pass takes seconds.
-        layers = nn.Sequential(nn.Conv3d(64, 64, 3, padding=1), nn.Flatten(2), nn.Linear(4 * 8 * 8, 256))
-        clip = torch.zeros(2, 64, 4, 8, 8)
-        # `timeit.repeat` returns the seconds of each run. A dtype is ranked by its fastest run.
-        return min(
-            (torch.float32, torch.bfloat16),
-            key=lambda dtype: min(repeat(lambda: _compute(layers, clip, dtype), number=1, repeat=TIMED_RUNS)),
-        )
+    with ThreadPoolExecutor(1, initializer=make_thread_use_one_core) as thread:
+        pairs = [list(thread.map(_time_product, (torch.float32, torch.bfloat16))) for _ in range(TIMED_RUNS)]
+    float32, bfloat16 = map(min, zip(*pairs, strict=True))
+    return torch.bfloat16 if float32 > MIN_SPEEDUP * bfloat16 else torch.float32
+
+
+def _time_product(dtype: torch.dtype) -> float:
+    matrix = torch.ones(TIMED_SIDE, TIMED_SIDE, dtype=dtype, device="cpu")
+    return timeit(lambda: F.linear(matrix, matrix), number=1)
 
 
 def autocast(device: str, dtype: torch.dtype) -> torch.autocast:
@@ -53,8 +57,3 @@ def autocast(device: str, dtype: torch.dtype) -> torch.autocast:
     # Autocast's cache is on only for a CPU: on a GPU, it would hold a bfloat16 copy of all weights.
     # The meta device has no autocast of its own, so it gets the CPU's.
     return torch.autocast("cpu" if kind == "meta" else kind, torch.bfloat16, enabled=dtype == torch.bfloat16, cache_enabled=kind == "cpu")
-
-
-def _compute(layers: nn.Module, clip: torch.Tensor, dtype: torch.dtype) -> None:
-    with autocast("cpu", dtype):
-        layers(clip).float().sum().backward()
