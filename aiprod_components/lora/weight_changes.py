@@ -20,6 +20,7 @@ from einops import einsum, rearrange
 from jaxtyping import Float
 from torch import Tensor, nn
 
+from aiprod_components.kernels.convolution import conv3d
 from aiprod_components.kernels.quantized import QuantizedLinear
 
 MoveTensor = Callable[[Tensor], Tensor]  # moves a tensor to the device and dtype in which a layer computes
@@ -53,7 +54,7 @@ class LowRank:
 
     def apply(self, layer: nn.Module, x: Tensor, output: Tensor | None = None) -> Tensor:
         projected_down = _forward_with_weight(layer, x, self.down)
-        # Give `up` as many dimensions as `down` has. That number selects `F.linear`, `F.conv2d` or `F.conv3d`.
+        # Give `up` as many dimensions as `down` has. That number selects `F.linear`, `F.conv2d` or `conv3d`.
         up = self.up.reshape(*self.up.shape[:2], *[1] * (self.down.ndim - 2))
         change = PRODUCTS[up.ndim](projected_down, up)
         return change if self.strength == 1 else change * self.strength
@@ -150,7 +151,7 @@ class Decomposed:
 
 
 Change = LowRank | Kronecker | KroneckerRows | Difference | Bias | Decomposed
-PRODUCTS: dict[int, Callable[..., Tensor]] = {2: F.linear, 4: F.conv2d, 5: F.conv3d}  # by the dimensions of a weight
+PRODUCTS: dict[int, Callable[..., Tensor]] = {2: F.linear, 4: F.conv2d, 5: conv3d}  # by the dimensions of a weight
 
 
 def _forward_with_weight(layer: Any, x: Tensor, weight: Tensor) -> Tensor:
