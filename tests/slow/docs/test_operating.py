@@ -27,8 +27,11 @@ def test_real_film_is_uploaded_and_the_stages_times_are_measured(user):
     user.copy(footage("carphone_pristine"), "clip.mp4")
     user.copy(footage("carphone_pristine"), "path.mp4")
     user.type_next()
+    assert user.finished_jobs()[0].pipeline == "retake"
+    user.type_next()
+    assert user.frames("second.mp4")
     user.type_next(shorten={"aiprod generate": "--frames 9"})
-    assert [job.pipeline for job in user.finished_jobs()[:2]] == ["ic_lora", "retake"]
+    assert user.finished_jobs()[0].pipeline == "ic_lora"
 
     user.run('aiprod generate "a red ball" --frames 9')
     user.type_next(fill={"http://gpu-cluster:8000": user.url})
