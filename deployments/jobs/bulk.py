@@ -22,9 +22,9 @@ from deployments.jobs.db.index_hints import Unindexed
 from deployments.jobs.pages import find_cursor, read_page
 from deployments.jobs.records import CANCELLED, FAILED, Job
 from deployments.jobs.retries import can_be_retried
-from deployments.jobs.selection import Selection, error_code, is_live
+from deployments.jobs.selection import Selection, is_live
 from deployments.jobs.store import JobStore
-from deployments.jobs.tables import batches, is_unfinished_batch, jobs
+from deployments.jobs.tables import batches, error_code, is_unfinished_batch, jobs
 
 JOBS_PER_PAGE = 500
 

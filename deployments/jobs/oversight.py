@@ -11,8 +11,8 @@ from deployments.jobs.db.database import Database, Upsert
 from deployments.jobs.pages import read_page
 from deployments.jobs.records import LIVE, Job
 from deployments.jobs.retries import can_be_retried
-from deployments.jobs.selection import Selection, error_code, is_live, shown_status
-from deployments.jobs.tables import is_claimed, is_failed, jobs, pause
+from deployments.jobs.selection import Selection, is_live, shown_status
+from deployments.jobs.tables import error_code, is_claimed, is_failed, jobs, pause
 from deployments.jobs.tenants import PAUSED_TENANTS
 from deployments.jobs.transitions import JOB_COLUMNS
 

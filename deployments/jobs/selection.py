@@ -3,21 +3,15 @@
 from collections.abc import Mapping, Sequence, Set
 from dataclasses import dataclass
 
-from sqlalchemy import JSON, Column, ColumnElement, Subquery, Table, Text, and_, case, cast, func, not_, select, true, type_coerce
+from sqlalchemy import Column, ColumnElement, Subquery, Table, and_, case, func, not_, select, true
 
 from deployments.jobs.db.index_hints import Unindexed
 from deployments.jobs.pages import has_id_prefix
 from deployments.jobs.records import CANCELLED, FAILED, LIVE, QUEUED
-from deployments.jobs.tables import is_cancelled, is_claimed, is_failed, is_named, is_queued, jobs
+from deployments.jobs.tables import error_code, is_cancelled, is_claimed, is_failed, is_named, is_queued, jobs
 
 # The status that clients see: a claimed job counts as queued until a stage has begun.
 shown_status = case((and_(is_claimed, not_(jobs.c.begun)), QUEUED), else_=jobs.c.status)  # must agree with `Job.shown_status`
-
-# `error_code` is the SQL expression for the code in a job's JSON error. PostgreSQL refuses to read any field of a JSON text
-# that contains \u0000 or a lone surrogate. An error's message may contain either. So each \u is first replaced with a harmless \n.
-_error_text = func.replace(cast(jobs.c.error, Text), "\\u", "\\n")
-_error = type_coerce(cast(_error_text, Text().with_variant(JSON(), "postgresql")), JSON)
-error_code = _error["code"].as_string()
 
 _ids_and_times = select(jobs.c.id, jobs.c.created_at).correlate(None)
 

@@ -30,6 +30,7 @@ from sqlalchemy import (
     select,
 )
 
+from deployments.jobs.db.error_code import ErrorCode
 from deployments.jobs.records import CANCELLED, FAILED, FINAL, LIVE
 from deployments.scheduling.job_priority import JobClass
 
@@ -71,7 +72,7 @@ class SafeText(TypeDecorator[str]):
         return None if value is None else as_storable(value)
 
 
-def _partial_index(name: str | None, *columns: Column[Any], where: ColumnElement[bool]) -> Index:
+def _partial_index(name: str | None, *columns: ColumnElement[Any], where: ColumnElement[bool]) -> Index:
     return Index(name, *columns, sqlite_where=where, postgresql_where=where)
 
 
@@ -168,6 +169,9 @@ Index(None, jobs.c.expires_at)
 _by_age = (jobs.c.created_at, jobs.c.id)  # an operator's pages
 Index(None, *_by_age)
 _partial_index("ix_jobs_failed", *_by_age, where=is_failed)
+error_code = ErrorCode(jobs.c.error)
+_partial_index("ix_jobs_errors", error_code, *_by_age, where=is_failed)
+_partial_index("ix_jobs_errors_of_tenants", jobs.c.tenant, jobs.c.status, error_code, *_by_age, where=is_failed)  # as `ix_jobs_claimed`
 _partial_index("ix_jobs_cancelled", *_by_age, where=is_cancelled)
 _is_unsuccessful = or_(is_failed, is_cancelled)
 _partial_index("ix_jobs_unsuccessful", jobs.c.tenant, jobs.c.status, *_by_age, where=_is_unsuccessful)

@@ -59,14 +59,21 @@ def described_table(inspector, table):
 
 def described_index(index):
     options = {name: str(value) for name, value in index.get("dialect_options", {}).items()}
-    return index["column_names"], bool(index["unique"]), options
+    return index["column_names"], index.get("expressions"), bool(index["unique"]), options
 
 
+def is_comparable(part, name, *_):
+    """Alembic compares an index's expression as text, which PostgreSQL rewrites."""
+    return not str(name).startswith("ix_jobs_errors")
+
+
+@pytest.mark.filterwarnings("ignore:.*expression-based index")  # SQLite does not describe them; test_query_plans.py uses them
 def test_the_migrations_make_the_tables_as_they_are_written_down(new_url):
     database = open_database(new_url)
     migrated = described(database.engine)
     with database.write() as connection:
-        assert compare_metadata(MigrationContext.configure(connection, opts={"compare_type": True}), metadata) == []
+        options = {"compare_type": True, "include_object": is_comparable}
+        assert compare_metadata(MigrationContext.configure(connection, opts=options), metadata) == []
         metadata.drop_all(connection)
         metadata.create_all(connection)
     assert migrated == described(database.engine)

@@ -118,6 +118,21 @@ def recording(database):
         event.remove(database.engine, "before_cursor_execute", record)
 
 
+@contextmanager
+def failed_copies(site):
+    def change(**values):
+        with site.storage.database.write() as connection:
+            connection.execute(update(jobs).where(jobs.c.id.like(f"{site.video}_%")).values(**values))
+            if connection.dialect.name == "postgresql":
+                connection.exec_driver_sql("ANALYZE")
+
+    change(status="failed", error={"code": "not_ready", "message": "a stage is missing"})
+    try:
+        yield
+    finally:
+        change(status="completed", error=None)
+
+
 def scans(connection, statement, parameters):
     """Return whether a query reads about as many rows as there are copies."""
     if connection.dialect.name == "postgresql":
@@ -174,6 +189,13 @@ def test_no_request_scans(site):
         if found:
             scanning[f"{path} {filters}"] = found
     assert not scanning, "\n".join(f"{request}: {queries}" for request, queries in scanning.items())
+
+
+def test_a_rare_error_is_found_without_reading_the_jobs_of_an_outage(site):
+    with failed_copies(site):
+        for more in ({}, {"tenant": "ada"}, {"tenant": "eve"}, {"model": "miniature"}):
+            answer, found = find_scans(site, site.client.get, "/v1/operator/jobs", params={"error": "outdated", **more})
+            assert (answer.json()["data"], found) == ([], []), more
 
 
 @pytest.mark.parametrize("action", ["cancel", "retry"])
