@@ -1,4 +1,4 @@
-"""The examples of docs/videos/films.md."""
+"""The examples of docs/videos/films.md, and the README's film."""
 
 import re
 from pathlib import Path
@@ -10,7 +10,8 @@ from tests.support.bodies import footage, picture, sound
 from tests.support.commands import run
 from tests.support.whole_server import whole_server
 
-PAGE = (Path(__file__).parents[3] / "docs/videos/films.md").read_text()
+ROOT = Path(__file__).parents[3]
+PAGE = (ROOT / "docs/videos/films.md").read_text()
 
 
 @pytest.fixture(autouse=True)
@@ -20,8 +21,8 @@ def _users_folder(tmp_path, monkeypatch):
         Path(name).write_bytes(data)
 
 
-def example(language):
-    return re.search(rf"```{language}\n(.*?)```", PAGE, re.DOTALL)[1]
+def example(language, page=PAGE):
+    return re.search(rf"```{language}\n(.*?)```", page, re.DOTALL)[1]
 
 
 @pytest.mark.slow
@@ -30,6 +31,13 @@ def test_the_manuals_film_is_made():
     assert "shot_2_segment" in run("plan", "--film", "film.yaml").stdout
     made = run("generate", "--film", "film.yaml", "--local")
     assert decode_video(Path(made.stdout.strip()).read_bytes()).shape == (33 + 32 + 16 - 4, 128, 128, 3)
+
+
+@pytest.mark.slow
+def test_the_readmes_film_is_made():
+    Path("film.yaml").write_text(example("yaml", (ROOT / "README.md").read_text()))
+    made = run("generate", "--film", "film.yaml", "--local")
+    assert decode_video(Path(made.stdout.strip()).read_bytes()).shape == (33 + 32, 128, 128, 3)
 
 
 @pytest.mark.slow

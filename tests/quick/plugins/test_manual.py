@@ -1,4 +1,4 @@
-"""The examples of the manual's page on plugins."""
+"""The examples of the manual's page on plugins, and the README's plugin."""
 
 import tomllib
 
@@ -25,6 +25,19 @@ def test_the_manuals_stage_enlarges_a_video(site):
     with VideoGenerator("miniature", plugins=["acme"], device="cpu") as generator:
         video = generator.generate("a red ball", VideoSettings(pipeline="distilled", size="64x64", num_frames=5, more={"enlarge": 2}))
     assert decode_video(video.data).shape == (5, 128, 128, 3)
+
+
+def test_the_readmes_plugin_mirrors_a_video(site):
+    readme = read_blocks("README", (ROOT / "README.md").read_text(encoding="utf-8"))
+    site.add("acme", next(block.code for block in readme if "class Mirror" in block.code))
+    settings = VideoSettings(pipeline="distilled", num_frames=9, seed=1)
+
+    def frames(plugins):
+        with VideoGenerator("miniature", plugins=plugins, device="cpu") as generator:
+            return decode_video(generator.generate("a big red ball moves right on a navy background", settings).data).float()
+
+    plain, mirrored = frames([]), frames(["acme"])
+    assert (mirrored - plain.flip(2)).abs().mean() < (mirrored - plain).abs().mean() / 3  # the rest is the codec's error
 
 
 def test_the_manuals_pipeline_is_one_plan_of_two_models(site):
