@@ -271,6 +271,8 @@ def _with_optional(content: dict[str, Any], named: Collection[str]) -> dict[str,
     size = next((size for known, size in SIZES.items() if known == content.get("new_model")), None)
     if size is None or not own:  # validation says what is wrong
         return content
+    if not (isinstance(design := content.get("design"), Mapping) and design.get("image_layers")):
+        size = size.without_tuning(CAMERA_PARTS)
     defaults = {name: _default_settings(name, size) for name in OPTIONAL_PARTS if name in named or name in own}
     return content | {"parts": _merged(own, _merged(defaults, own))}
 

@@ -140,7 +140,10 @@ TINY = Size(
         "listening": 30,
         "tiny_decoder": 1000,
         **dict.fromkeys(OPTIONAL_CONTROLS, 300),
-        **dict.fromkeys(CAMERA_PARTS, 1500),
+        **dict.fromkeys(CAMERA_PARTS, 600),
+        # A pan shifts all places alike, which one kernel learns. A zoom's shift depends on the place.
+        "camera_dolly_in": 3000,
+        "camera_dolly_out": 3000,
     },
     vae_crop=Crop(num_frames=9, side=64),
     upsampler_crop=Crop(num_frames=5, side=128),
@@ -153,9 +156,9 @@ TINY = Size(
     control_spans=32,
     camera_spans=1000,
     refinement_sigmas=(0.1, 0.05, 0.0),  # started at a higher level, this small refiner overlays a static texture
-    rates={"vae": 4e-3, "simple": 4e-3, "compound": 4e-3, "complex": 3e-3, "upsampler": 5e-4},
+    rates={"vae": 4e-3, "simple": 4e-3, "compound": 4e-3, "complex": 3e-3, "upsampler": 5e-4, **dict.fromkeys(CAMERA_PARTS, 1e-2)},
     batches={"vae": 4, "complex": 24},
-    untuned_steps={"vae": 400, "upsampler": 1500},
+    untuned_steps={"vae": 400, "upsampler": 1500, **dict.fromkeys(CAMERA_PARTS, 1500)},
 )
 
 SPECIFIED = Size(

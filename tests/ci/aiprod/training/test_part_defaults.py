@@ -49,3 +49,11 @@ def test_a_run_from_weights_has_lower_rates_than_one_from_scratch_unless_they_ar
     recipe = tiny_recipe(weights=write_model(tiny_recipe(design=design).preset, tmp_path), compound={"learning_rate": 0.1})
     rates = [recipe.parts[part].learning_rate for part in ("vae", "simple", "compound", "complex", "upsampler")]
     assert rates == [2e-3, 2e-3, 0.1, 1e-3, upsampler]
+
+
+@pytest.mark.parametrize(
+    ("design", "expected"), [({}, [(3000, 8, 1e-2), (600, 8, 1e-2)]), ({"image_layers": False}, [(1500, 8, 2e-3), (1500, 8, 2e-3)])]
+)
+def test_the_cameras_get_the_defaults_of_their_design(design, expected):
+    recipe = tiny_recipe(design=design, cameras={"at_once": 8})
+    assert defaults_of(recipe, "camera_dolly_in", "camera_jib_up") == expected
