@@ -104,7 +104,7 @@ faults-cluster: $(DEVELOPMENT)  ## lose hosts, links and the head under a trickl
 loadtest: $(DEVELOPMENT)  ## two minutes of traffic scaled to this machine: build/loadtest, or OUT=FOLDER; HOST=URL (GRPC=HOST:PORT) tests a running server
 	$(BIN)/python -m loadtests $(if $(HOST),--host $(HOST)) $(if $(GRPC),--grpc $(GRPC)) $(if $(OUT),--out $(OUT))
 
-bench: $(DEVELOPMENT)  ## measure the speed on this machine, in several hours: benchmarks/README.md; SGLANG=PROGRAM measures that too
+bench: $(TORCHVISION)  ## measure the speed on this machine, in several hours: benchmarks/README.md; SGLANG=PROGRAM measures that too
 	$(BIN)/python -m benchmarks.control_plane costs
 	$(BIN)/python -m benchmarks.control_plane queue
 	$(BIN)/python -m benchmarks.control_plane history
@@ -116,7 +116,7 @@ bench: $(DEVELOPMENT)  ## measure the speed on this machine, in several hours: b
 	$(BIN)/python -m benchmarks.width --save yes
 	$(BIN)/python -m benchmarks.serving.startup
 	$(BIN)/python -m benchmarks.serving.servers
-	$(if $(SGLANG),$(BIN)/python -m benchmarks.rivals --sglang $(SGLANG))
+	$(if $(SGLANG),PYTHONPATH=$(TORCHVISION) $(BIN)/python -m benchmarks.rivals --sglang $(SGLANG))
 	$(BIN)/python -m benchmarks.sizing.true_size --write
 	$(BIN)/python -m benchmarks.idle_gpus
 	$(BIN)/python -m benchmarks.sizing.uploads

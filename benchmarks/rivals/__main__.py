@@ -2,8 +2,8 @@
 
 python -m benchmarks.rivals --sglang ENV/bin/sglang [--models 1.3b,5b --only sglang,stages,shared --folder FOLDER]
 
-In each round a server makes exact videos and, if it can, fast ones. Writes results/rivals_MODEL.json after each model, if SGLang and
-AIPROD's shared process are among the servers. benchmarks/sglang.md has the method, all options, and how to install SGLang.
+In each round a server makes exact videos and, if it can, fast and upscaled ones. Writes results/rivals_MODEL.json after each model,
+if SGLang and AIPROD's shared process are among the servers. benchmarks/sglang.md has the method, all options, and how to install SGLang.
 Without --sglang the others are measured.
 """
 
@@ -26,9 +26,10 @@ from benchmarks.rivals.equal_work import checked_request, load_references
 from benchmarks.rivals.figures import REFERENCE, side_by_side
 from benchmarks.rivals.servers import aiprod, plain_diffusers, sglang_version, sglang_with_cache
 from benchmarks.rivals.shares import count_work
-from testbed.instruments.equal_work import check_frames
+from benchmarks.rivals.upscaling import upscaled_references
+from testbed.instruments.equal_work import SAME, check_frames
 from testbed.models.wide_wans import MEASURED, PUBLISHED, Model, Video, write_model
-from testbed.servers.programs import Running
+from testbed.servers.programs import Fast, Running
 
 Start = Callable[[Path, Path], AbstractContextManager[Running]]  # takes the model's folder and one for the server
 COMPARED = {"sglang", "shared"}  # without which no result is saved
@@ -93,11 +94,14 @@ def _measure(model: Model, weights: Path, servers: Mapping[str, Start], options:
             server = running.enter_context(start(weights, scratch))
             clients[name] = Client(server)
             frames = clients[name].fetch_frames(checked_request(model.video))
-            figures[name] = {"check": check_frames(frames, references, server=name), "rounds": []}
+            figures[name] = {"check": check_frames(frames, references, server=name), **{key: [] for key in _kinds_of_rounds(server)}}
             _report(name, figures[name]["check"])
             if server.fast is not None:
-                figures[name]["fast_rounds"] = []
                 clients[name].fetch_frames({**checked_request(model.video), **server.fast.fields})  # warms up
+            if server.upscaling is not None:
+                frames = clients[name].fetch_frames({**checked_request(model.video), **server.upscaling})
+                figures[name]["upscaled_check"] = check_frames(frames, upscaled_references(references[SAME]), server=name)
+                _report(name, figures[name]["upscaled_check"])
             running.callback(server.resume)  # so that it can shut down
             server.suspend()
         for name in take_turns(list(servers), rounds=options.repeats, deadline=deadline):
@@ -111,12 +115,22 @@ def _measure(model: Model, weights: Path, servers: Mapping[str, Start], options:
     return figures
 
 
+def _kinds_of_rounds(server: Running) -> dict[str, Fast | None]:
+    """Return how the server is asked for each kind of video that it makes, by the key of their figures. Upscaled ones are fast too."""
+    kinds: dict[str, Fast | None] = {"rounds": None}
+    if (fast := server.fast) is not None:
+        kinds["fast_rounds"] = fast
+        if server.upscaling is not None:
+            kinds["upscaled_rounds"] = replace(fast, fields={**fast.fields, **server.upscaling})
+    return kinds
+
+
 def _take_turn(name: str, client: Client, figures: dict[str, Any], *, video: Video, many: int) -> None:
-    """Add a round of exact videos to a server's figures, and one of fast ones if it has them. Each kind comes first in every other turn."""
-    kinds = [(key, fast) for key, fast in (("rounds", None), ("fast_rounds", client.server.fast)) if key in figures]
+    """Add a round of each kind of video to a server's figures. Every other turn takes them in the opposite order."""
+    kinds = list(_kinds_of_rounds(client.server).items())
     for key, fast in reversed(kinds) if len(figures["rounds"]) % 2 else kinds:
         figures[key].append(client.time_round(video, many=many, fast=fast))
-        _report(f"{name}, fast" if fast else name, figures[key][-1])
+        _report(f"{name}, {key}", figures[key][-1])
 
 
 def take_turns(names: list[str], *, rounds: int, deadline: float) -> Iterator[str]:

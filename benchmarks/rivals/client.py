@@ -25,7 +25,7 @@ class Client:
         # A server that wakes up closes its old connections.
         self._http = httpx2.Client(base_url=server.url, timeout=60, trust_env=False, limits=httpx2.Limits(keepalive_expiry=1))
         self._numbers = count(1)
-        self._last_rounds: dict[bool, float] = {}  # seconds, by whether they were fast
+        self._last_rounds: dict[tuple[str, ...], float] = {}  # seconds, by the names of their fields
 
     def fetch_frames(self, fields: Fields) -> np.ndarray:
         _, content = self._wait(self._ask(fields))
@@ -35,14 +35,14 @@ class Client:
     def time_round(self, video: Video, *, many: int, fast: Fast | None = None) -> dict[str, float]:
         """Ask for videos at once. Return the throughput, and for one video the CPU seconds, its stages' seconds and its skipped passes."""
         fields = {**video.fields(), **(fast.fields if fast else {})}
-        is_fast = fast is not None
+        kind = tuple(fields)
         cpu_before = self.server.cpu_seconds()
         began = time.perf_counter()
         routes = [self._ask(fields) for _ in range(many)]
-        documents = [self._wait(route, due=began + self._last_rounds.get(is_fast, 0.0))[0] for route in routes]
-        self._last_rounds[is_fast] = time.perf_counter() - began
+        documents = [self._wait(route, due=began + self._last_rounds.get(kind, 0.0))[0] for route in routes]
+        self._last_rounds[kind] = time.perf_counter() - began
         figures = {
-            "videos_an_hour": 3600 * many / self._last_rounds[is_fast],
+            "videos_an_hour": 3600 * many / self._last_rounds[kind],
             "cpu_seconds": (self.server.cpu_seconds() - cpu_before) / many,
             **{stage: mean(seconds) for stage, seconds in self.server.stage_seconds(documents).items()},
             **({"skipped_passes": fast.count_skipped(documents)} if fast else {}),

@@ -20,11 +20,13 @@ Rounds = Sequence[Mapping[str, float]]
 
 
 def side_by_side(result: Result) -> str:
-    """Return the servers' figures for exact videos, those for fast ones, and what an exact video's arithmetic consists of."""
+    """Return the servers' figures for exact videos, those for fast and upscaled ones, and what an exact video's arithmetic consists of."""
     servers = result["servers"]
     tables = [_compare_servers(servers), _compare_work(result["work"])]
     if fast := {name: own for name, own in servers.items() if own.get("fast_rounds")}:
         tables.insert(1, _compare_fast(fast, passes=PASSES * result["work"]["measured"]["steps"]))
+    if upscaled := {name: own for name, own in servers.items() if own.get("upscaled_rounds")}:
+        tables.insert(-1, _compare_upscaled(upscaled))
     return "\n".join(tables)
 
 
@@ -52,6 +54,18 @@ def _compare_fast(servers: Mapping[str, Result], *, passes: int) -> str:
         rows.append((f"{TITLES[name]}, fast", _rate(fast), relative, _ratio(fast, exact), denoising, *_seconds(fast), computed))
     heads = ("videos an hour", "relative", "fast / exact", "the same for denoising alone", *SECONDS.values(), f"whole passes of {passes}")
     return table(("", *heads), rows)
+
+
+def _compare_upscaled(servers: Mapping[str, Result]) -> str:
+    base = servers.get("sglang") or next(iter(servers.values()))
+    rows: list[tuple[str, ...]] = []
+    for name, own in servers.items():
+        rounds = own["upscaled_rounds"]
+        relative = "1" if own is base else _ratio(rounds, base["upscaled_rounds"])
+        added = median(each["cpu_seconds"] - fast["cpu_seconds"] for each, fast in zip(rounds, own["fast_rounds"], strict=True))
+        check = max(abs(position) for position in own["upscaled_check"].values())
+        rows.append((f"{TITLES[name]}, upscaled", _rate(rounds), relative, f"{added:.1f} s", f"{check:.2f}"))
+    return table(("", "videos an hour", "relative", "CPU time that upscaling adds", "check"), rows)
 
 
 def _rate(rounds: Rounds) -> str:

@@ -25,7 +25,7 @@ def check_frames(frames: np.ndarray, references: Mapping[str, np.ndarray], *, se
         raise RuntimeError(f"{server} made frames of the shape {frames.shape}, and diffusers of {references[SAME].shape}")
     right = _coarsen(references[SAME])
     error = _coarsen(frames) - right
-    changes = {name: _coarsen(references[name]) - right for name in WRONG}
+    changes = {name: _coarsen(wrong) - right for name, wrong in references.items() if name != SAME}
     positions = {name: round(float(error @ change / (change @ change)), 3) for name, change in changes.items()}
     if not all(abs(position) <= LIMIT for position in positions.values()):
         raise RuntimeError(f"{server} does other work than diffusers: between the right video (0) and wrong ones (1) it is at {positions}")

@@ -67,6 +67,7 @@ class Running:
     fields: Mapping[str, Any] = field(default_factory=dict[str, Any])
     stage_seconds: Callable[[Sequence[Fields]], StageSeconds] = _read_receipts
     fast: Fast | None = None
+    upscaling: Fields | None = None  # the fields that ask it to enlarge a video
 
     def cpu_seconds(self) -> float:
         """Return the CPU time of all its processes, with their children that have ended."""
