@@ -9,6 +9,8 @@ from typing import Any
 
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.calls.films import EncodeSegment, JoinSegments, ShotAudio, ShotFrames, TakeLastFrame
+from aiprod_components.calls.plugin_stages import RunPluginStage
+from aiprod_components.declarations import FRAMES
 from aiprod_components.errors import InvalidRequestError, UnknownModelError
 from aiprod_components.families.base import Family
 from aiprod_components.media.footage import probe_footage
@@ -44,6 +46,17 @@ class _PlannedShot:
     encoding: DecodeVideo | None
     prompts: tuple[str, ...] = ()
 
+    @property
+    def frame_stages(self) -> list[RunPluginStage]:
+        """The calls of the plugins' stages that change the shot's frames, in their order."""
+        calls = {step.name: step.call for step in self.steps}
+        found: list[RunPluginStage] = []
+        source = self.source
+        while isinstance(source, Ref) and isinstance(call := calls[source.step], RunPluginStage) and call.takes == FRAMES:
+            found.insert(0, call)
+            source = call.source
+        return found
+
 
 def request_of(shot: Shot, families: Mapping[str, Family]) -> tuple[VideoRequest, Family]:
     """Return the request of a shot that a model makes, and that model. Raises InvalidRequestError."""
@@ -66,7 +79,11 @@ def plan_film(film: Film, *, family: Family, families: Mapping[str, Family], pla
         if shot.continues:
             follows = Ref[Any](f"shot_{index - 1}_last_frame")
             steps.append(Step(follows.step, TakeLastFrame(replace(film.video, num_frames=1), frames[-1])))
-        steps += made.steps if follows is None else with_result_for(made.steps, PREVIOUS_FRAME, name=follows.step)
+            if (own := _last_frame_before_plugins(planned[-1], following=made)) is not None:
+                steps.append(Step(f"shot_{index - 1}_last_own_frame", own))
+            steps += with_result_for(made.steps, PREVIOUS_FRAME, name=steps[-1].name)
+        else:
+            steps += made.steps
         count = max(round(made.own.seconds * film.frame_rate), 1)
         frames.append(ShotFrames(made.source, replace(film.video, num_frames=count), follows))
         planned.append(made)
@@ -84,6 +101,15 @@ def plan_film(film: Film, *, family: Family, families: Mapping[str, Family], pla
     ordered = _with_early_segments(steps, encoded)
     plan = Plan(family.name, FILM, family.grid, (*ordered, Step("video", join)), video, prompts, losses)
     return steps_needed(replace(plan, warnings=tuple(_warnings(film, planned, video))))
+
+
+def _last_frame_before_plugins(shot: _PlannedShot, *, following: _PlannedShot) -> TakeLastFrame | None:
+    """Return the call for the last frame that a shot's model made, if the next shot has the same stages, which would change it twice."""
+    stages, next_stages = ([(call.name, call.fields) for call in each.frame_stages] for each in (shot, following))
+    if not stages or stages != next_stages:
+        return None
+    first = shot.frame_stages[0]
+    return TakeLastFrame(replace(first.given, num_frames=1), ShotFrames(first.source, first.given))
 
 
 def _given(shot: Shot) -> _PlannedShot:

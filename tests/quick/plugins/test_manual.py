@@ -2,7 +2,7 @@
 
 import tomllib
 
-from aiprod import VideoGenerator, VideoSettings
+from aiprod import Shot, VideoGenerator, VideoSettings
 from aiprod_components.architectures import make_family
 from aiprod_components.media.decode import decode_video
 from aiprod_components.miniature import SHIPPED_WEIGHTS
@@ -28,9 +28,10 @@ def test_the_manuals_stage_enlarges_a_video(site):
 
 
 def test_the_readmes_plugin_mirrors_a_video(site):
+    """It is a film, whose second shot must not begin with a frame that is mirrored already."""
     readme = read_blocks("README", (ROOT / "README.md").read_text(encoding="utf-8"))
     site.add("acme", next(block.code for block in readme if "class Mirror" in block.code))
-    settings = VideoSettings(pipeline="distilled", num_frames=9, seed=1)
+    settings = VideoSettings(pipeline="distilled", num_frames=9, seed=1, shots=(Shot(), Shot(continues=True)))
 
     def frames(plugins):
         with VideoGenerator("miniature", plugins=plugins, device="cpu") as generator:
