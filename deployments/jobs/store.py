@@ -21,7 +21,7 @@ from deployments.jobs import retries
 from deployments.jobs.admission import QueueCapacity, admit, check_quota, find_by_key, refund
 from deployments.jobs.db import notifications
 from deployments.jobs.db.announcer import Announcer
-from deployments.jobs.db.clock import Clock
+from deployments.jobs.db.clock import Clock, later_of
 from deployments.jobs.db.database import Database
 from deployments.jobs.pages import read_page
 from deployments.jobs.records import (
@@ -42,7 +42,7 @@ from deployments.jobs.records import (
     StepReceipt,
 )
 from deployments.jobs.selection import Selection
-from deployments.jobs.tables import awaited_videos, is_claimed, is_paused, is_queued, job_inputs, jobs
+from deployments.jobs.tables import awaited_videos, clock_readings, is_claimed, is_paused, is_queued, job_inputs, jobs
 from deployments.jobs.tenants import PAUSED_TENANTS
 from deployments.jobs.transitions import (
     CLAIM_HOLDS,
@@ -59,7 +59,9 @@ from deployments.scheduling.queue import Slots, TenantTurn, choose_turns
 
 MAX_PARAMETERS = 10_000  # max bound parameters per statement; SQLite allows 32,766
 # The column values of a failed job, which expires `kept_seconds` from now. `Clock()` is the database's current time.
-_after_retention = Clock() + bindparam("kept_seconds", type_=Double)
+# Retention counts from here. While the clock is behind, its correction would otherwise delete what has just ended.
+_retention_start = later_of(select(clock_readings.c.believed_at).scalar_subquery(), Clock())
+_after_retention = _retention_start + bindparam("kept_seconds", type_=Double)
 FAILED_VALUES = {"status": FAILED, "expires_at": _after_retention}
 
 # Building blocks of the statements below.
@@ -85,7 +87,7 @@ CHANGE = build_update(CLAIM_HOLDS, {})
 RELEASE = build_update(CLAIM_HOLDS, {**REQUEUED_VALUES, "not_before": _in_seconds})
 # When a completed video expires. Usually that is `seconds` from now. For the job of a batch, `seconds` count from the
 # batch's deadline, so that the video outlasts the batch.
-_video_expires_at = func.coalesce(jobs.c.deadline, Clock()) + bindparam("seconds", type_=Double)
+_video_expires_at = func.coalesce(jobs.c.deadline, _retention_start) + bindparam("seconds", type_=Double)
 FINISH = build_ending_update(CLAIM_HOLDS, {"status": COMPLETED, "expires_at": _video_expires_at})
 FAIL = build_ending_update(CLAIM_HOLDS, FAILED_VALUES)
 # Claimed jobs whose dispatcher has not renewed its lease in time.

@@ -11,7 +11,7 @@ from sqlalchemy import Connection, case, select, update
 from aiprod_components.errors import ConfigError
 from deployments.jobs.db.clock import MAX_SECONDS_AHEAD, Clock, later_of
 from deployments.jobs.db.database import Database, Upsert
-from deployments.jobs.tables import api_keys, is_queued, jobs, tenants
+from deployments.jobs.tables import api_keys, is_claimed, is_queued, jobs, tenants
 
 MAX_INTEGER = 2**31 - 1  # the largest value of an integer column
 MIN_GAP_SECONDS = 1e-6  # min seconds between the creation times of two rows of one tenant, so that no two are equal
@@ -59,9 +59,10 @@ def lock_tenant(connection: Connection, tenant: str) -> float:
 
 
 def keep_queue_order(connection: Connection, tenant: str, clock_step: float | None) -> None:
-    """If NEXT_TIME has followed the clock back, move the tenant's queued jobs back as far, so that new jobs do not overtake them."""
+    """If NEXT_TIME has followed the clock back, move the tenant's live jobs back as far, so that new jobs do not overtake them."""
     if clock_step is not None:
-        connection.execute(update(jobs).where(is_queued, jobs.c.tenant == tenant).values(rank=jobs.c.rank - clock_step))
+        for is_in_state in (is_queued, is_claimed):  # each has its own index. A claimed job may return to the queue
+            connection.execute(update(jobs).where(is_in_state, jobs.c.tenant == tenant).values(rank=jobs.c.rank - clock_step))
 
 
 class TenantStore:

@@ -3,13 +3,13 @@
 import time
 
 import pytest
-from sqlalchemy import update
+from sqlalchemy import insert, update
 
 from aiprod_components.errors import QuotaError
 from deployments.jobs.files import FileStore
 from deployments.jobs.outbox import Outbox
 from deployments.jobs.records import Claim
-from deployments.jobs.tables import outbox, spending, tenants
+from deployments.jobs.tables import clock_readings, outbox, spending, tenants
 from deployments.jobs.tenants import Tenant, TenantStore
 from tests.support.deployments.jobs.samples import FAMILIES, LEASE, LOST, claim, create, pass_time
 
@@ -32,6 +32,27 @@ def test_after_a_step_back_jobs_run_at_once_and_in_their_order(store, database, 
         FileStore(database, max_bytes=1).check_room("ada")
     second = create(store)
     assert [claim(store).id, claim(store).id] == [first.id, second.id]
+
+
+def test_a_job_that_ran_during_a_step_back_keeps_its_place(store, database):
+    create(store)
+    running = claim(store)
+    pass_time(database, running.id, -YEAR, "created_at", "not_before", "rank")
+    step_back(database, YEAR)
+    create(store)
+    store.release(Claim.of(running))
+    assert claim(store).id == running.id
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_what_ends_while_the_clock_is_behind_outlasts_its_correction(store, database, fails):
+    true_time = time.time() + YEAR
+    with database.write() as connection:
+        connection.execute(insert(clock_readings).values(id=1, believed_at=true_time))
+    create(store)
+    held = Claim.of(claim(store))
+    ended = store.fail(held, LOST, []) if fails else store.finish(held, {}, [], HOUR)
+    assert ended.expires_at >= true_time + HOUR
 
 
 def test_one_reading_a_year_ahead_does_not_date_later_jobs(store, database):
