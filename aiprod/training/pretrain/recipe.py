@@ -180,6 +180,7 @@ def _adapted_preset(recipe: ModelRecipe) -> Size:
     size = SIZES[recipe.new_model]
     design = recipe.design
     is_other_network = {"vae": design.vae_networks, "upsampler": not design.restorer}
+    is_other_network |= dict.fromkeys(CAMERA_PARTS, not design.image_layers)
     size = size.without_tuning([part for part, is_other in is_other_network.items() if is_other])
     if recipe.weights is not None:
         size = size.for_trained_weights()
@@ -241,12 +242,19 @@ def apply_user_settings(fields: Mapping[str, Any], user_settings: Mapping[str, A
     A setting may name a part, as in `vae.steps`. The setting `steps` is for each `chosen` part; none stands for all that the run has.
     An optional part joins the run when it is chosen or wished.
     """
+    size = next((size for known, size in SIZES.items() if known == user_settings.get("new_model", fields.get("new_model"))), None)
+    # The defaults of optional parts follow the design and `weights`, which only a valid recipe tells.
+    first = _apply(fields, user_settings, chosen=chosen, size=size)
+    return _apply(fields, user_settings, chosen=chosen, size=first.preset)
+
+
+def _apply(fields: Mapping[str, Any], user_settings: Mapping[str, Any], *, chosen: Collection[str], size: Size | None) -> ModelRecipe:
     user_settings = expand_camera_settings(user_settings)
     changes = {name: wish for name, wish in user_settings.items() if name != "steps" and not _is_part(name, wish)}
     changes |= {name: str(Path(changes[name]).absolute()) for name in PATH_FIELDS if isinstance(changes.get(name), str)}
     folders = (name for name in ESTIMATORS.values() if isinstance(changes.get(name), str) and Path(changes[name]).is_dir())
     content = _merged(fields, changes | {name: str(Path(changes[name]).absolute()) for name in folders})
-    content = _with_optional(content, {*chosen, *user_settings})
+    content = _with_optional(content, {*chosen, *user_settings}, size)
     if "steps" in user_settings:
         content = _merged(content, {"parts": {name: {"steps": user_settings["steps"]} for name in chosen or _parts_in(content)}})
     content = _merged(content, {"parts": {name: wish for name, wish in user_settings.items() if _is_part(name, wish)}})
@@ -265,14 +273,11 @@ def expand_camera_settings(user_settings: Mapping[str, Any]) -> dict[str, Any]:
     return _merged(dict.fromkeys(CAMERA_PARTS, user_settings["cameras"]), others) if "cameras" in user_settings else others
 
 
-def _with_optional(content: dict[str, Any], named: Collection[str]) -> dict[str, Any]:
+def _with_optional(content: dict[str, Any], named: Collection[str], size: Size | None) -> dict[str, Any]:
     """Give the optional parts that are named, or partly set, the defaults for what they lack."""
     own = _parts_in(content)
-    size = next((size for known, size in SIZES.items() if known == content.get("new_model")), None)
     if size is None or not own:  # validation says what is wrong
         return content
-    if not (isinstance(design := content.get("design"), Mapping) and design.get("image_layers")):
-        size = size.without_tuning(CAMERA_PARTS)
     defaults = {name: _default_settings(name, size) for name in OPTIONAL_PARTS if name in named or name in own}
     return content | {"parts": _merged(own, _merged(defaults, own))}
 

@@ -52,8 +52,10 @@ def test_a_run_from_weights_has_lower_rates_than_one_from_scratch_unless_they_ar
 
 
 @pytest.mark.parametrize(
-    ("design", "expected"), [({}, [(3000, 8, 1e-2), (600, 8, 1e-2)]), ({"image_layers": False}, [(1500, 8, 2e-3), (1500, 8, 2e-3)])]
+    ("design", "expected"),
+    [({}, [(3000, 8, 1e-2), (600, 8, 1e-2)]), *(({"image_layers": no}, [(1500, 8, 2e-3), (1500, 8, 2e-3)]) for no in (False, "false"))],
 )
 def test_the_cameras_get_the_defaults_of_their_design(design, expected):
     recipe = tiny_recipe(design=design, cameras={"at_once": 8})
     assert defaults_of(recipe, "camera_dolly_in", "camera_jib_up") == expected
+    assert recipe.preset.steps["camera_dolly_in"] == expected[0][0]  # which `time` scales
