@@ -398,7 +398,8 @@ def _check_estimator(part: str, *, then: str, now: str) -> None:
 
 def _contradicted(recipe: ModelRecipe, begun: ModelRecipe, part: str, progress: Progress) -> str | None:
     """Return a setting of a part that has ended which no further step could follow."""
-    now, then = recipe.parts[part], begun.parts[part]
+    now = recipe.parts[part]
+    then = begun.parts.get(part, now)  # the user may have deleted the lines of an optional part, and kept its folder
     if now.steps < progress.result_of(part).steps:
         return "steps"
     if part in progress.rounds_left(recipe):
