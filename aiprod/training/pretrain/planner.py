@@ -398,8 +398,9 @@ def _check_estimator(part: str, *, then: str, now: str) -> None:
 
 def _contradicted(recipe: ModelRecipe, begun: ModelRecipe, part: str, progress: Progress) -> str | None:
     """Return a setting of a part that has ended which no further step could follow."""
-    now = recipe.parts[part]
-    then = begun.parts.get(part, now)  # the user may have deleted the lines of an optional part, and kept its folder
+    if part not in begun.parts:  # the user has deleted the lines of an optional part, and kept its folder
+        return None
+    now, then = recipe.parts[part], begun.parts[part]
     if now.steps < progress.result_of(part).steps:
         return "steps"
     if part in progress.rounds_left(recipe):

@@ -7,6 +7,7 @@ import av
 import pytest
 import torch
 import yaml
+import yaml
 from safetensors.torch import load_file
 
 from aiprod import Keyframe, VideoGenerator, VideoSettings
@@ -89,6 +90,11 @@ def test_a_finished_model_gets_the_optional_loras(cameras, copied, footage, tmp_
         seen = apply_estimators(PreparedFrames(frames.clone(), (control,)), NoProgress(), family=family, device=CPU)
         (file,) = copied.run.glob(f"cache/latents/*/{control}*/*/{span.name}.safetensors")
         torch.testing.assert_close(load_file(file)["latents"], family.load("vae").encode(to_unit(seen))[0].half(), rtol=0.01, atol=0.01)
+    stored = yaml.safe_load((copied.run / "recipe.yaml").read_text())
+    del stored["parts"]["camera_jib_up"]  # and its folder stays
+    (copied.run / "recipe.yaml").write_text(yaml.safe_dump(stored))
+    assert run("train", str(copied.run), "camera_jib_up.steps=2", "--plan").exit_code == 0
+    assert run("train", str(copied.run)).exit_code == 0
 
 
 def test_a_missing_estimator_is_refused_before_any_part_is_trained(footage, t5, tmp_path):
