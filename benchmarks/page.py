@@ -41,6 +41,7 @@ QUIET: Any = {
 }
 HEADLINE_MODELS = {"5b": "Wan 2.2 5B", "fastwan": "FastWan 5B", "ltx": "LTX-2.3"}  # by workload of `true_size`
 TINY = "{videos} distilled videos of {frames} frames of {side}x{side}, for {at_once} clients. {measured}\n\n"
+BUSY = "Medians of {rounds} pairs of {videos} distilled videos of {frames} frames of {side}x{side}. {measured}\n\n"
 RIVALS_MODEL = "### {title}\n\n{rounds} rounds of {many} videos at once. {measured}\n\n"
 MANY = "{count} videos of 128x128, a third each of {lengths} frames: medians of {rounds} rounds. {measured}\n"
 
@@ -57,6 +58,7 @@ def main() -> None:
         "servers again": asked_again(graph),
         "servers many": many(read("rush")),
         "servers tiny": tiny(read("tiny_videos")),
+        "servers busy": beside_busy_program(read("busy_program")),
         "rivals": "\n".join(map(beside_sglang, rivals)),
         "pipelines": by_pipeline(read("pipelines")),
         "growth": grown(growth),
@@ -128,6 +130,16 @@ def tiny(result: dict[str, Any]) -> str:
         for form, each in result["forms"].items()
     ]
     return TINY.format(**result, measured=measured(result)) + table(("", "CPU of a video", "relative", "cores when idle"), rows)
+
+
+def beside_busy_program(result: dict[str, Any]) -> str:
+    forms = result["forms"]
+    rows = [
+        (form, f"{median(each['alone']):.2f} s", f"{median(each['beside']):.2f} s", f"{each['relative']:.2f}")
+        for form, each in forms.items()
+    ]
+    rounds = min(len(each["alone"]) for each in forms.values())
+    return BUSY.format(**result, rounds=rounds, measured=measured(result)) + table(("", "CPU of a video", "beside it", "relative"), rows)
 
 
 def beside_sglang(result: dict[str, Any]) -> str:

@@ -7,7 +7,6 @@ import av
 import pytest
 import torch
 import yaml
-import yaml
 from safetensors.torch import load_file
 
 from aiprod import Keyframe, VideoGenerator, VideoSettings
