@@ -11,7 +11,7 @@ INSTALL := PIP_CONSTRAINT=constraints.txt PIP_BUILD_CONSTRAINT=constraints.txt $
 WITH_CUDA := with torch's CUDA build, which is pip's default on Linux
 WITH_CPU := with its CPU build (docs/installing.md says how to choose it)
 
-.PHONY: venv help demo serve check check-source check-tiers docs test test-ci test-merge test-slow test-torchvision test-install test-cluster test-central test-image test-kuberay test-cuda faults faults-cluster loadtest bench quality lock clean
+.PHONY: venv help demo serve check check-source check-tiers docs test test-ci test-merge test-slow torchvision test-torchvision test-install test-cluster test-central test-image test-kuberay test-cuda faults faults-cluster loadtest bench quality lock clean
 
 venv: $(DEVELOPMENT)  ## install everything into .venv, developers' tools included
 	@echo "$(VENV) is ready; next: make serve (make help lists the rest), or: source $(BIN)/activate && aiprod --help"
@@ -72,6 +72,8 @@ test-slow: $(DEVELOPMENT)  ## more versions, sizes and failures than those try; 
 $(TORCHVISION): $(DEVELOPMENT)
 	@rm -rf $@
 	@$(BIN)/pip install --disable-pip-version-check -qq --no-deps --target $@ torchvision==0.29.2 "timm>=1,<2" "spandrel>=0.4.2,<0.5"
+
+torchvision: $(TORCHVISION)  ## install torchvision, timm and spandrel into .venv/torchvision
 
 test-torchvision: $(TORCHVISION)  ## comparisons with what needs torchvision: Qwen's processor, timm and spandrel
 	PYTHONPATH=$(TORCHVISION) $(BIN)/pytest -m torchvision tests/ci/components/architectures/modular/test_qwen_vision.py tests/quick/deployments/moderation/test_moderator.py tests/quick/plugins/test_upscaling.py
