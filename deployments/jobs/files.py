@@ -8,14 +8,14 @@ from collections.abc import Collection
 from dataclasses import dataclass, fields
 from typing import Any
 
-from sqlalchemy import Connection, and_, delete, func, insert, select
+from sqlalchemy import Connection, and_, delete, func, insert, literal, select
 
 from aiprod_components.errors import ConflictError, NotFoundError, QuotaError, shown
 from deployments.jobs.admission import QUOTA_RETRY_SECONDS
-from deployments.jobs.db.clock import Clock
+from deployments.jobs.db.clock import Clock, later_of
 from deployments.jobs.db.database import Database
 from deployments.jobs.pages import read_page
-from deployments.jobs.tables import batches, files, is_unfinished_batch
+from deployments.jobs.tables import batches, believed_time, files, is_unfinished_batch
 from deployments.jobs.tenants import lock_tenant
 
 # The values of a file's `purpose` for a batch's input and output. A file with any other purpose is an image, a video or audio.
@@ -82,7 +82,8 @@ class FileStore:
             now = lock_tenant(connection, file.tenant)
             if file.purpose != BATCH_OUTPUT_PURPOSE:
                 self.check_room(file.tenant, file)
-            added = insert(files).values(**vars(file), created_at=now, expires_at=now + kept_seconds).returning(*FILE_COLUMNS)
+            start = now if kept_seconds == FOREVER else later_of(believed_time, literal(now))
+            added = insert(files).values(**vars(file), created_at=now, expires_at=start + kept_seconds).returning(*FILE_COLUMNS)
             return File(*connection.execute(added).one())
 
     def check_room(self, tenant: str, new: NewFile | None = None) -> None:

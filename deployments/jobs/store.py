@@ -42,7 +42,7 @@ from deployments.jobs.records import (
     StepReceipt,
 )
 from deployments.jobs.selection import Selection
-from deployments.jobs.tables import awaited_videos, clock_readings, is_claimed, is_paused, is_queued, job_inputs, jobs
+from deployments.jobs.tables import awaited_videos, believed_time, is_claimed, is_paused, is_queued, job_inputs, jobs
 from deployments.jobs.tenants import PAUSED_TENANTS
 from deployments.jobs.transitions import (
     CLAIM_HOLDS,
@@ -58,13 +58,11 @@ from deployments.scheduling.job_priority import JobClass
 from deployments.scheduling.queue import Slots, TenantTurn, choose_turns
 
 MAX_PARAMETERS = 10_000  # max bound parameters per statement; SQLite allows 32,766
-# The column values of a failed job, which expires `kept_seconds` from now. `Clock()` is the database's current time.
-# Retention counts from here. While the clock is behind, its correction would otherwise delete what has just ended.
-_retention_start = later_of(select(clock_readings.c.believed_at).scalar_subquery(), Clock())
+_retention_start = later_of(believed_time, Clock())
 _after_retention = _retention_start + bindparam("kept_seconds", type_=Double)
-FAILED_VALUES = {"status": FAILED, "expires_at": _after_retention}
+FAILED_VALUES = {"status": FAILED, "expires_at": _after_retention}  # the column values of a failed job
 
-# Building blocks of the statements below.
+# Building blocks of the statements below. `Clock()` is the database's current time.
 _in_seconds = Clock() + bindparam("seconds", type_=Double)  # the time `seconds` from now
 _is_among_ids = jobs.c.id.in_(bindparam("ids", expanding=True))
 _claim = jobs.c.id, jobs.c.attempt, jobs.c.owner  # the columns that make up a claim

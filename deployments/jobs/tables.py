@@ -481,6 +481,8 @@ clock_readings = Table(
     Column("believed_at", StrictFloat, nullable=False),
     Column("doubted_at", StrictFloat),
 )
+# Retention begins no earlier than this. While the clock is behind, its correction would otherwise delete what has just been stored.
+believed_time = select(clock_readings.c.believed_at).scalar_subquery()
 
 # One row, from the first start of a server on. The artifact store has the same name: `storage/pairing.py`.
 database_identity = Table(

@@ -6,7 +6,7 @@ import pytest
 from sqlalchemy import insert, update
 
 from aiprod_components.errors import QuotaError
-from deployments.jobs.files import FileStore
+from deployments.jobs.files import FileStore, NewFile
 from deployments.jobs.outbox import Outbox
 from deployments.jobs.records import Claim
 from deployments.jobs.tables import clock_readings, outbox, spending, tenants
@@ -53,6 +53,14 @@ def test_what_ends_while_the_clock_is_behind_outlasts_its_correction(store, data
     held = Claim.of(claim(store))
     ended = store.fail(held, LOST, []) if fails else store.finish(held, {}, [], HOUR)
     assert ended.expires_at >= true_time + HOUR
+
+
+def test_a_file_stored_while_the_clock_is_behind_outlasts_its_correction(database):
+    true_time = time.time() + YEAR
+    with database.write() as connection:
+        connection.execute(insert(clock_readings).values(id=1, believed_at=true_time))
+    stored = FileStore(database, max_bytes=1).create(NewFile("file-1", "ada", "lines.jsonl", "batch", bytes=1, lines=1), HOUR)
+    assert stored.expires_at == pytest.approx(true_time + HOUR, abs=1)
 
 
 def test_one_reading_a_year_ahead_does_not_date_later_jobs(store, database):
