@@ -31,45 +31,47 @@ def side_by_side(result: Result) -> str:
 
 
 def _compare_servers(servers: Mapping[str, Result]) -> str:
-    """Relate each round to the same round of SGLang, or else of the first server."""
-    base = servers.get("sglang") or next(iter(servers.values()))
-    rows: list[tuple[str, ...]] = []
-    for name, own in servers.items():
-        rounds = own["rounds"]
-        relative = "1" if own is base else _ratio(rounds, base["rounds"])
-        check = max(abs(position) for position in own["check"].values())
-        rows.append((TITLES[name], _rate(rounds), relative, *_seconds(rounds), f"{own['behind']:.1f} s", f"{check:.2f}"))
+    rows = [
+        (TITLES[name], *_speed(own, servers, "rounds"), *_seconds(own["rounds"]), f"{own['behind']:.1f} s", _worst(own["check"]))
+        for name, own in servers.items()
+    ]
     return table(("", "videos an hour", "relative", *SECONDS.values(), "a short one behind a long one", "check"), rows)
 
 
 def _compare_fast(servers: Mapping[str, Result], *, passes: int) -> str:
-    """Relate each fast round to the same server's exact one, and to the fast one of SGLang or else of the first server."""
-    base = servers.get("sglang") or next(iter(servers.values()))
+    """Relate each fast round to the same server's exact one too."""
     rows: list[tuple[str, ...]] = []
     for name, own in servers.items():
         fast, exact = own["fast_rounds"], own["rounds"]
-        relative = "1" if own is base else _ratio(fast, base["fast_rounds"])
         computed = _with_range([passes - each["skipped_passes"] for each in fast], digits=0)
         denoising = _ratio(exact, fast, key="denoiser")
-        rows.append((f"{TITLES[name]}, fast", _rate(fast), relative, _ratio(fast, exact), denoising, *_seconds(fast), computed))
+        rows.append(
+            (f"{TITLES[name]}, fast", *_speed(own, servers, "fast_rounds"), _ratio(fast, exact), denoising, *_seconds(fast), computed)
+        )
     heads = ("videos an hour", "relative", "fast / exact", "the same for denoising alone", *SECONDS.values(), f"whole passes of {passes}")
     return table(("", *heads), rows)
 
 
 def _compare_upscaled(servers: Mapping[str, Result]) -> str:
-    base = servers.get("sglang") or next(iter(servers.values()))
     rows: list[tuple[str, ...]] = []
     for name, own in servers.items():
         rounds = own["upscaled_rounds"]
-        relative = "1" if own is base else _ratio(rounds, base["upscaled_rounds"])
         added = median(each["cpu_seconds"] - fast["cpu_seconds"] for each, fast in zip(rounds, own["fast_rounds"], strict=True))
-        check = max(abs(position) for position in own["upscaled_check"].values())
-        rows.append((f"{TITLES[name]}, upscaled", _rate(rounds), relative, f"{added:.1f} s", f"{check:.2f}"))
+        rows.append(
+            (f"{TITLES[name]}, upscaled", *_speed(own, servers, "upscaled_rounds"), f"{added:.1f} s", _worst(own["upscaled_check"]))
+        )
     return table(("", "videos an hour", "relative", "CPU time that upscaling adds", "check"), rows)
 
 
-def _rate(rounds: Rounds) -> str:
-    return _with_range([each["videos_an_hour"] for each in rounds], digits=0)
+def _speed(own: Result, servers: Mapping[str, Result], kind: str) -> tuple[str, str]:
+    """Return a server's videos an hour, and each round's ratio to the same round of SGLang, or else of the first server."""
+    base = servers.get("sglang") or next(iter(servers.values()))
+    rate = _with_range([each["videos_an_hour"] for each in own[kind]], digits=0)
+    return rate, "1" if own is base else _ratio(own[kind], base[kind])
+
+
+def _worst(check: Mapping[str, float]) -> str:
+    return f"{max(abs(position) for position in check.values()):.2f}"
 
 
 def _ratio(rounds: Rounds, others: Rounds, *, key: str = "videos_an_hour") -> str:
