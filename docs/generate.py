@@ -68,7 +68,7 @@ VARIABLES = {
     },
     "Ray": {
         "RAY_ADDRESS": "The cluster of `aiprod train --workers` and `aiprod drain`.",
-        "RAY_AUTH_MODE, RAY_AUTH_TOKEN": "[Protect a cluster](../operating/operations.md) that you start yourself.",
+        "RAY_AUTH_MODE, RAY_AUTH_TOKEN": "[Protect a cluster](../operating/security.md#ports) that you start yourself.",
         "RAY_AUTH_SKIP_METRICS": "`1` lets Prometheus read [Ray's metrics](../operating/telemetry.md#metrics) without the token.",
         "RAY_EXPERIMENTAL_NOSET_CUDA_VISIBLE_DEVICES": "`1` beside `AIPROD_CARDS`, so that a replica can see its GPU.",
         "RAY_TMPDIR": "The folder of [Ray's sockets and logs](../operating/operations.md#rays-files).",
@@ -76,7 +76,7 @@ VARIABLES = {
         "RAY_SERVE_GRPC_MAX_MESSAGE_SIZE": "The limit of [gRPC messages](grpc.md#operating-it).",
         "RAY_SERVE_HTTP_PROXY_CALLBACK_IMPORT_PATH": "Turns on [admission control](../operating/quotas.md#turning-it-on) for HTTP.",
         "RAY_SERVE_LOG_ENCODING": "`JSON` makes [logs](../operating/telemetry.md#logs) JSON lines.",
-        "RAY_SERVE_ENABLE_HA_PROXY": "`1` replaces Serve's proxy by [HAProxy](../clusters/kubernetes.md#how-it-behaves).",
+        "RAY_SERVE_ENABLE_HA_PROXY": "`1` replaces Serve's proxy by [HAProxy](../clusters/kubernetes.md#proxies).",
     },
     "Other commands": {
         "AIPROD_CAPTION_KEY": "The key for the server of `aiprod data caption --url`.",
