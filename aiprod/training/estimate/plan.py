@@ -47,6 +47,7 @@ SEARCH_ITERATIONS = 16
 # Parts that never get more than their default steps. The part `preview` turns latents into preview images. It is a
 # least-squares fit, which more steps do not improve.
 UNSCALED_PARTS = ("preview",)
+MAX_VAE_SECONDS = 8 * 3600  # of a time budget. The denoiser waits for the VAE, and should show on the first day whether it learns
 # If the user gives one of these settings, the planner chooses the three memory settings from scratch. Otherwise it keeps
 # the recipe's, and changes them only to save memory. `card` names the GPU to plan for.
 REPLANNING_SETTINGS = {"card", "memory", "time", "device"}
@@ -204,12 +205,15 @@ class _Planner:
     def _with_steps(self, recipe: ModelRecipe, seconds: float) -> ModelRecipe:
         """Multiply the default steps of all parts by the largest factor that the time allows."""
         defaults = {part: recipe.preset.steps[part] for part in recipe.parts if not self._is_wished(part, "steps")}
+        needs = self._needs(recipe)
+        most = {part: recipe.preset.steps[part] for part in UNSCALED_PARTS}
+        most["vae"] = max(round(recipe.parts["vae"].steps * MAX_VAE_SECONDS / needs.seconds_of("vae")), recipe.preset.steps["vae"])
 
         def scaled(factor: float) -> ModelRecipe:
-            steps = {part: own * (min(factor, 1) if part in UNSCALED_PARTS else factor) for part, own in defaults.items()}
-            return _with_parts(recipe, {part: {"steps": _rounded(count)} for part, count in steps.items()})
+            return _with_parts(
+                recipe, {part: {"steps": _rounded(min(own * factor, most.get(part, inf)))} for part, own in defaults.items()}
+            )
 
-        needs = self._needs(recipe)
         low, high = STEP_SCALE_BOUNDS
         for _ in range(SEARCH_ITERATIONS):
             middle = sqrt(low * high)

@@ -24,12 +24,14 @@ from aiprod.training.pretrain.recipe import ModelRecipe
 from aiprod.training.pretrain.sources import SpanBatch, SpanSource
 
 NOISE_LEVEL = 0.95  # at lower levels, the noisy latents themselves show what the caption says
-MAX_SHARED_WORDS = 2 / 3  # two captions differ if they share less than this fraction of all their words
+MAX_SHARED_WORDS = 2 / 3  # another caption is preferred if it shares less than this fraction of both captions' words
 SPARE_BATCHES = 16  # training batches that are searched for another caption, if no held-out clip has one
 MIN_GAIN = 0.001  # a smaller gain counts as none
 # No denoiser follows captions at first. A run is judged after this many steps, and after this fraction of all phases' steps.
 MIN_JUDGED_STEPS = 500
+# A run with more than its size's default steps learns no later, once its learning rate has warmed up.
 MIN_JUDGED_FRACTION = 0.02
+WARMED_UP_FRACTION = 0.005
 GAIN, STANDARD_ERROR = "caption_gain", "caption_gain_standard_error"  # the names in the log and in trackers
 
 
@@ -57,6 +59,8 @@ class CaptionGainMonitor:
         self._earlier_steps = sum(_last_step(read_log(folder / LOG_FILE)) for folder in progress.ended_rounds(PHASES))
         spare = [span for number in range(SPARE_BATCHES) for span in source.draw(number, random.Random(number)).spans]
         self._pairs = list(zip(source.held_out(), other_captions(source.unseen, spare=spare), strict=True))
+        if self._pairs and not self._earlier_steps and all(other is None for _, other in self._pairs):
+            warn("the clips have the same caption, so the denoiser cannot learn to follow prompts; give each clip its own")
 
     def measure(self, step: int) -> StepMetrics:
         """Return the metrics to log. There are none if the clips' captions do not differ."""
@@ -90,8 +94,11 @@ def other_captions(spans: Sequence[Span], *, spare: Sequence[Span]) -> list[str 
     found = list[str | None]()
     for number, span in enumerate(spans):
         first = (number + len(spans) // 2) % len(spans)  # so that each caption is the other one about equally often
-        candidates = (*spans[first:], *spans[:first], *spare)
-        found.append(next((other.captions[0] for other in candidates if _differs(other.captions[0], span.captions)), None))
+        candidates = (other.captions[0] for other in (*spans[first:], *spans[:first], *spare))
+        shared = {other: _shared_words(other, span.captions) for other in candidates}
+        # Captions from one template differ in only a word or two.
+        differing = [other for other in shared if shared[other] < MAX_SHARED_WORDS] or [other for other in shared if shared[other] < 1]
+        found.append(differing[0] if differing else None)
     return found
 
 
@@ -108,7 +115,9 @@ def read_caption_gains(progress: Progress) -> list[CaptionGain]:
 
 def first_judged_step(recipe: ModelRecipe) -> int:
     """Return the step from which a missing gain is reported."""
-    return max(MIN_JUDGED_STEPS, round(MIN_JUDGED_FRACTION * sum(recipe.parts[phase].steps for phase in PHASES)))
+    steps = sum(recipe.parts[phase].steps for phase in PHASES)
+    default = sum(recipe.preset.steps[phase] for phase in PHASES)
+    return round(max(MIN_JUDGED_STEPS, MIN_JUDGED_FRACTION * min(steps, default), WARMED_UP_FRACTION * steps))
 
 
 def learning_warning(found: CaptionGain, recipe: ModelRecipe) -> str | None:
@@ -122,9 +131,10 @@ def learning_warning(found: CaptionGain, recipe: ModelRecipe) -> str | None:
     )
 
 
-def _differs(other: str, captions: Sequence[str]) -> bool:
+def _shared_words(other: str, captions: Sequence[str]) -> float:
+    """Return the largest fraction of words that `other` has in common with one of `captions`."""
     words = _words_of(other)
-    return all(len(words & own) < MAX_SHARED_WORDS * len(words | own) for own in map(_words_of, captions))
+    return max(len(words & own) / len(words | own) if words | own else 1.0 for own in map(_words_of, captions))
 
 
 def _words_of(caption: str) -> set[str]:

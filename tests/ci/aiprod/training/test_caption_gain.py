@@ -62,9 +62,17 @@ def test_a_long_run_is_judged_later(tmp_path):
     assert not warnings
 
 
-def test_clips_with_nearly_one_caption_are_neither_measured_nor_reported(tmp_path):
-    monitor, warnings = monitor_of(tmp_path, own_errors=(1, 1, 1), captions=("a red ball", "A red ball.", "a red ball again"))
-    assert (monitor.measure(600), warnings) == ({}, [])
+def test_clips_with_one_caption_are_reported_at_once(tmp_path):
+    monitor, warnings = monitor_of(tmp_path, own_errors=(1, 1), captions=("a red ball", "A red ball."))
+    assert monitor.measure(600) == {}
+    (warning,) = warnings
+    assert "the same caption" in warning
+
+
+def test_captions_from_one_template_are_measured(tmp_path):
+    captions = tuple(f"A static shot of a {animal} on the kitchen table in daylight" for animal in ("cat", "dog"))
+    monitor, warnings = monitor_of(tmp_path, own_errors=(0.9, 0.9), captions=captions)
+    assert (monitor.measure(600)["caption_gain"], warnings) == (pytest.approx(0.1), [])
 
 
 def test_the_other_caption_is_a_held_out_one_if_possible_and_none_of_the_clips_own():

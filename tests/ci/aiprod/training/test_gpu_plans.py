@@ -11,6 +11,7 @@ from aiprod.training.engine.checkpoints import write_checkpoint
 from aiprod.training.estimate import host
 from aiprod.training.estimate.gpu import choose_target
 from aiprod.training.estimate.plan import estimate_needs, fit_recipe
+from aiprod.training.pretrain.caption_gain import first_judged_step
 from aiprod.training.pretrain.footage import check_footage
 from aiprod.training.pretrain.planner import plan_model, record_run
 from aiprod.training.pretrain.times import parse_duration
@@ -39,6 +40,13 @@ def test_six_weeks_on_a_gtx_1070_are_filled_with_steps_that_fit_it():
     assert 0.98 < needs.seconds / parse_duration("6 weeks") <= 1
     assert needs.epochs >= 2
     assert max(step.peak for step in needs.steps.values()) < 7.5e9
+
+
+def test_six_weeks_of_the_small_size_are_judged_on_the_first_day():
+    recipe = fit_recipe(new_recipe("small", hours=150, threads=8, **OWNER), None, OWNER)
+    needs = estimate_needs(recipe, None, choose_target(recipe))
+    judged = needs.seconds_of("simple") * first_judged_step(recipe) / recipe.parts["simple"].steps
+    assert needs.seconds_of("vae") + needs.encoding_seconds + judged < parse_duration("21h")
 
 
 def test_more_time_buys_a_larger_video():
