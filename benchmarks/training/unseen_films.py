@@ -6,6 +6,7 @@ python -m benchmarks.training.unseen_films --films FILMS --folder FOLDER [--meas
 results/cameras.json and docs/unseen_films.png.
 """
 
+import io
 import json
 import random
 import shlex
@@ -16,6 +17,7 @@ from pathlib import Path
 from statistics import fmean
 from typing import Any
 
+import numpy as np
 import torch
 import torch.nn.functional as F
 from einops import rearrange
@@ -83,7 +85,7 @@ def main() -> None:
     else:
         model = train_tiny(folder, settings)
         result = "unseen_films"
-        figures = {"films": {name: measure_film(model, read_spans(films / name)) for name in HELD_OUT}}
+        figures = {"films": {name: measure_film(model, read_spans(films / name)) for name in HELD_OUT}, "generated": measure_grids(model)}
     sys.stdout.write(json.dumps(figures, indent=2) + "\n")
     save(result, {"settings": options.settings, **figures}, packages=("torch",))
 
@@ -141,7 +143,7 @@ def measure_film(model: Path, spans: Sequence[Frames]) -> dict[str, dict[str, fl
             **measure_similarity(torch.cat(list(clips)), torch.cat(list(spans)))._asdict(),
             "texture": texture_energy(clips, code) / texture_energy(made["VAE"], code),
             "finest detail": finest_energy(clips) / finest_energy(made["VAE"]),
-            "grid": grid_strength(clips),
+            "grid": grid_strength(clips, side=2 * GRID.space if clips is made["enlarged"] else GRID.space),
             "DINOv2 distance": 1 - F.cosine_similarity(features(clips), true_features).mean().item(),
         }
 
@@ -155,9 +157,21 @@ def texture_energy(clips: Sequence[Frames], code: LinearCode) -> float:
     return fmean(((code.blocks_of(2 * to_unit(clip[None]) - 1) - code.centre) @ directions).square().mean().item() for clip in clips)
 
 
-def grid_strength(clips: Sequence[Frames]) -> float:
+def measure_grids(model: Path) -> dict[str, float]:
+    """Return the mean grid of a generated video for each caption, at each of the two sizes at which the denoiser runs."""
+    with VideoGenerator.from_pretrained(model, device="cpu") as generator:
+
+        def grid_of(caption: str, seed: int, *, size: str) -> float:
+            settings = VideoSettings(seed=seed, size=size, pipeline="ti2vid_one_stage", output_format="npy")
+            return grid_strength([torch.from_numpy(np.load(io.BytesIO(generator.generate(caption, settings).data)))], side=GRID.space)
+
+        sizes = (f"{WIDTH // 2}x{HEIGHT // 2}", f"{WIDTH}x{HEIGHT}")
+        return {size: round(fmean(grid_of(text, seed, size=size) for seed, text in enumerate(CAPTIONS.values())), 2) for size in sizes}
+
+
+def grid_strength(clips: Sequence[Frames], *, side: int) -> float:
     """Return the squared steps between neighbouring columns of two blocks, relative to the steps beside them."""
-    around_borders = torch.cat(list(clips)).float()[:, :, GRID.space - 2 :].unfold(2, 4, GRID.space)
+    around_borders = torch.cat(list(clips)).float()[:, :, side - 2 :].unfold(2, 4, side)
     before, across, after = around_borders.diff().square().flatten(end_dim=-2).mean(dim=0).tolist()
     return 2 * across / (before + after)
 

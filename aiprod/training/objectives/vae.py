@@ -20,6 +20,7 @@ from aiprod.training.objectives.base import BaseRecipe, Objective, Workspace, me
 from aiprod.training.objectives.least_squares import fit_linear_map, principal_components
 from aiprod.training.objectives.sources import Pixels, Source
 from aiprod_components.media.frames import to_unit
+from aiprod_components.models.aiprod_v2.deblocking import seams
 from aiprod_components.models.aiprod_v2.linear_code import LinearCode, with_neighbours
 from aiprod_components.models.aiprod_v2.video_vae import VideoVAE, VideoVAEConfig
 
@@ -166,7 +167,5 @@ def seam_error(frames: Float[Tensor, "B 3 T H W"]) -> Float[Tensor, ""]:
     error = frames.new_zeros(())
     for lines in (frames, frames.transpose(3, 4)):
         if lines.shape[4] > GRID.space:
-            around_borders = lines[..., GRID.space - 2 :].unfold(4, 4, GRID.space)  # two pixels on each side
-            before, across, after = around_borders.diff().unbind(-1)
-            error = error + (across - (before + after) / 2).square().mean()
+            error = error + seams(lines, side=GRID.space).square().mean()
     return error

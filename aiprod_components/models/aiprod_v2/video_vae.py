@@ -16,6 +16,7 @@ from jaxtyping import Float
 from torch import Tensor, nn
 
 from aiprod_components.kernels.convolution import Conv3d
+from aiprod_components.models.aiprod_v2.deblocking import deblock_
 from aiprod_components.models.aiprod_v2.linear_code import LinearCode
 from aiprod_components.models.aiprod_v2.restorer import Restorer
 from aiprod_components.models.configs import Stride, VideoVAEConfig
@@ -308,6 +309,8 @@ class VideoVAE(nn.Module):
     ) -> Float[Tensor, "B 3 T H W"]:
         """Decode normalized latents to frames in [0, 1]: all of them, or only the `last` frames, which takes less time."""
         frames = self._frames(latents * self._per_channel(self.std) + self._per_channel(self.mean), history or History(), last=last)
+        if self.restorer is not None:
+            deblock_(frames, side=self.config.compression[1])
         return frames if self.linear is None else frames.clamp_(0, 1)
 
     def forward(self, frames: Float[Tensor, "B 3 T H W"], noise: Float[Tensor, "B C t h w"]) -> tuple[Tensor, Posterior]:

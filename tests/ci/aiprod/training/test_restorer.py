@@ -88,6 +88,22 @@ def test_a_step_between_blocks_is_a_seam_and_one_inside_a_block_is_none():
     assert errors == pytest.approx([0, 0, 0.25, 0.25], abs=1e-6)
 
 
+def test_blocks_that_do_not_fit_are_decoded_with_gentle_slopes_between_them():
+    vae = restoring_vae()
+    vae.restorer.leave.weight.zero_()
+    vae.restorer.leave.bias.zero_()
+    vae.linear.centre.zero_()
+    vae.linear.synthesis.zero_()[4 * 64] = 1  # a block's first channel is its brightness
+    latents = torch.zeros(1, 64, 1, 3, 3)
+    latents[0, 0, 0, 1, 1] = 0.5
+    frame = vae.decode(latents)[0, 0, 0]
+    step = frame[24, 24] - frame[0, 0]
+    assert step.item() == pytest.approx(0.7 * 0.5 / 2)
+    for line in (frame[24], frame[:, 24]):
+        assert (line[:24].diff() >= 0).all() and line.diff().abs().max() < step / 2
+        torch.testing.assert_close(line, line.flip(0))
+
+
 def test_augmenting_gives_eight_forms_of_a_clip_and_blurs_a_quarter():
     clip = torch.rand(3, 2, 8, 8, generator=torch.Generator().manual_seed(0))
     clips = augment(clip.expand(400, -1, -1, -1, -1), random.Random(0))
