@@ -4,29 +4,20 @@ import shutil
 
 import pytest
 
-from tests.support.kuberay.clients import Clients
+from tests.support.kuberay.clients import BACKLOG, Clients
 from tests.support.kuberay.images import ROOT
 from tests.support.kuberay.node import GPU, until
 from tests.support.kuberay.site import deployment
 
 pytestmark = [pytest.mark.kuberay, pytest.mark.timeout(3600)]
 
-BACKLOG = 9
 GPU_PODS = "aiprod-pool=h100"
 DEADLINE = "aiprod-progress-deadline-seconds"
 
 
 @pytest.fixture(scope="module")
 def serving(site, storage):
-    """The autoscaler's horizon is as much shorter as the tiny model's long videos are."""
-    site.init("--gpus", "H100:3", "--storage-class", "standard-rwx")
-    site.keep_one_api_pod()
-    with site.editing("serve_config.yaml") as config:
-        config["applications"][0]["autoscaling_policy"]["policy_kwargs"]["horizon_seconds"] = 5
-        for stage in config["applications"][0]["deployments"]:
-            if stage["name"] in ("text_encoder", "vae_decoder"):  # each further replica takes a start on two cores
-                stage["autoscaling_config"]["max_replicas"] = 1
-            stage.get("user_config", {}).update(threads=1)
+    site.init_for_backlog()
     site.serve()
     return site
 

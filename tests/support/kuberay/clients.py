@@ -3,7 +3,6 @@
 import sys
 import threading
 import time
-from collections import Counter
 from itertools import count
 
 import grpc
@@ -17,6 +16,7 @@ SMALL = {"size": "64x64", "num_frames": 5, "num_inference_steps": 2}
 LONG = {"size": "256x256", "num_frames": 49, "num_inference_steps": 50}
 # Denoising takes about five times as long as decoding. Below three times, one decoder could not keep three denoisers busy.
 IN_BACKLOG = {"size": "320x320", "num_frames": 49, "num_inference_steps": 100}
+BACKLOG = 9  # videos
 PIPELINES = ("ti2vid_two_stages", "ti2vid_one_stage", "distilled", "ic_lora", "keyframe_interpolation")
 READ_SECONDS, VIDEO_SECONDS = 1.0, 3.0
 SILENT_SECONDS = 60.0  # after which a call counts as failed
@@ -26,14 +26,12 @@ SEEDS = count(time.time_ns() % 10**9)  # no two jobs share a result
 class Clients:
     """They call while this is entered. Leaving waits for all videos, and fails if a call or a job has.
 
-    With `may_cut`, each of the two kept connections may lose one call.
     With a `backlog`, they keep so many long videos unfinished, instead of asking for short ones.
     """
 
-    def __init__(self, site, *, may_cut=False, backlog=0):
+    def __init__(self, site, *, backlog=0):
         self._backlog = backlog
         self._unfinished = []
-        self._excused = ("_read_on_kept_connection", "_read_over_grpc") if may_cut else ()
         self._url, self._headers = f"http://{site.address}:8000", {"authorization": f"Bearer {site.key}"}
         self._kept = self._connect()
         self._channel = grpc.insecure_channel(f"{site.address}:9000", options=[("grpc.enable_retries", 0)])
@@ -59,8 +57,7 @@ class Clients:
             seconds = time.monotonic() - self._began
             sys.stdout.write(f"in {seconds:.0f} s, {len(self.failures)} of {len(self.calls)} calls failed; ")
             sys.stdout.write(f"the slowest of {len(self.ids)} videos took {self.longest_wait} s\n")
-            unexcused = Counter(name for name, _ in self.failures) - Counter(self._excused)
-            assert self.calls and not unexcused, self.failures
+            assert self.calls and not self.failures, self.failures
 
     def close(self):
         self._kept.close()
@@ -72,6 +69,10 @@ class Clients:
             answer = client.post("/v1/videos", json={"prompt": f"a red ball {seed}", "seed": seed, **settings})
         self.ids.append(answer.raise_for_status().json()["id"])
         return answer.json()["id"]
+
+    def download(self, job_id):
+        with self._connect() as client:
+            return client.get(f"/v1/videos/{job_id}/content", follow_redirects=True).raise_for_status().content
 
     def await_videos(self):
         """Wait until all accepted jobs have ended, and check that each has its video."""

@@ -1,6 +1,6 @@
 """Stand-ins for the images that the manifests name, made in seconds and without a registry.
 
-An image has only its own files. Every container also gets this machine's /usr, Python and environment, read-only.
+An image has only its own files. Every container also gets this machine's /usr, Python and environments, read-only.
 AIPROD's has the source and the variables that the Dockerfile gives it. `make test-image` tests the real one.
 
     python -m tests.support.kuberay.images spec     adds those mounts to the OCI spec on stdin
@@ -22,6 +22,7 @@ from tempfile import TemporaryDirectory
 
 ROOT = Path(__file__).parents[3]
 ENVIRONMENT = Path(sys.prefix).resolve()
+PREVIOUS = ROOT / "build/kuberay/previous"  # tests/kuberay/install_release writes it
 PATH = "/usr/bin:/usr/sbin"
 USERS = {"root": 0, "postgres": 999, "aiprod": 10001}
 # All pods start on the same two cores.
@@ -46,20 +47,20 @@ exec postgres -h '*'
 
 def with_mounts(spec):
     """Return containerd's default spec with this machine's programs, and without its low limit of open files."""
-    for path in dict.fromkeys(("/usr", "/etc/alternatives", "/etc/ssl", sys.base_prefix, str(ENVIRONMENT))):
+    for path in dict.fromkeys(("/usr", "/etc/alternatives", "/etc/ssl", sys.base_prefix, str(ENVIRONMENT), str(PREVIOUS))):
         spec["mounts"].append({"destination": path, "source": path, "type": "bind", "options": ["rbind", "ro"]})
     del spec["process"]["rlimits"]
     return spec
 
 
-def import_image(names, files, **config):
+def import_image(names, files, environment=ENVIRONMENT, **config):
     """Give containerd an image of one layer. `files` has a text or a path for each of its paths."""
     layer = io.BytesIO()
     accounts = {
         "etc/passwd": "".join(f"{name}:x:{number}:{number}::/tmp:/bin/sh\n" for name, number in USERS.items()),
         "etc/group": "".join(f"{name}:x:{number}:\n" for name, number in USERS.items()),
     }
-    links = {name: f"usr/{name}" for name in ("bin", "sbin", "lib", "lib64")} | {"opt/venv": str(ENVIRONMENT)}
+    links = {name: f"usr/{name}" for name in ("bin", "sbin", "lib", "lib64")} | {"opt/venv": str(environment)}
     with tarfile.open(fileobj=layer, mode="w") as archive:
         for name, target in links.items():
             link = tarfile.TarInfo(name)
@@ -82,14 +83,14 @@ def import_image(names, files, **config):
     subprocess.run(["ctr", "-n", "k8s.io", "images", "import", "-"], input=image.getvalue(), stdout=subprocess.DEVNULL, check=True)
 
 
-def import_aiprod(*names, source=ROOT):
-    """Import what the Dockerfile of a checkout copies into /app, with its variables."""
+def import_aiprod(*names, source=ROOT, environment=ENVIRONMENT, plugins=None):
+    """Import what the Dockerfile of a checkout copies into /app, with its variables. `plugins` is a folder of installed ones."""
     dockerfile = (source / "Dockerfile").read_text().replace("\\\n", " ")
     build, _, final = dockerfile.partition(" AS cpu\n")
     variables = {"PATH": PATH}
     for line in re.findall(r"^ENV (.*)", final, re.MULTILINE):
         variables |= dict(pair.replace("$PATH", variables["PATH"]).split("=", 1) for pair in line.split())
-    variables["PYTHONPATH"] = "/app:/stand-in"  # the environment's editable installation names another folder
+    variables["PYTHONPATH"] = "/app:/stand-in:/plugins"  # the environment's editable installation names another folder
     variables |= SLOW_STARTS
     with TemporaryDirectory() as folder:
         app = Path(folder, "app")
@@ -101,8 +102,9 @@ def import_aiprod(*names, source=ROOT):
                 else:
                     shutil.copy2(source / name, app / name)
         compileall.compile_dir(app, quiet=1, ddir="/app")
-        files = {"app": app, "stand-in": Path(__file__).with_name("in_pods")}
-        import_image(names, files, Env=[f"{name}={value}" for name, value in variables.items()], WorkingDir="/app", User="10001:10001")
+        files = {"app": app, "stand-in": Path(__file__).with_name("in_pods")} | ({"plugins": plugins} if plugins else {})
+        listed = [f"{name}={value}" for name, value in variables.items()]
+        import_image(names, files, environment, Env=listed, WorkingDir="/app", User="10001:10001")
 
 
 def import_others():

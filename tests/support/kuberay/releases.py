@@ -1,19 +1,13 @@
-"""Install a release's service on the node, with that release's own commands and image."""
+"""Install the previous release's service on the node, with that release's own commands, image and libraries."""
 
-import io
-import subprocess
-import tarfile
-
-from tests.support.kuberay.images import ROOT, import_aiprod
+from tests.support.kuberay.images import PREVIOUS, import_aiprod
 from tests.support.kuberay.site import IMAGE, Site
 
 
-def install_release(commit, overlay, folder):
-    """Let a release serve on all three GPUs, and return its cluster's name."""
-    with tarfile.open(fileobj=io.BytesIO(subprocess.check_output(["git", "archive", commit], cwd=ROOT))) as archive:
-        archive.extractall(folder, filter="data")
-    import_aiprod(f"{IMAGE}:{commit}", source=folder)
-    released = Site(overlay, source=folder)
-    released.init("--gpus", "H100:3", "--storage-class", "standard-rwx", "--image", f"{IMAGE}:{commit}")
-    released.keep_one_api_pod()
-    return released.fill_gpus()
+def install_previous_release(overlay):
+    """Let it serve a backlog on up to three GPUs."""
+    image = f"{IMAGE}:previous"
+    import_aiprod(image, source=PREVIOUS / "source", environment=PREVIOUS / "venv")
+    released = Site(overlay, environment=PREVIOUS / "venv")
+    released.init_for_backlog("--image", image)
+    released.serve()

@@ -14,7 +14,7 @@ import yaml
 
 from deployments.version import RELEASE
 from tests.support.kuberay.clients import SMALL
-from tests.support.kuberay.images import ROOT
+from tests.support.kuberay.images import ENVIRONMENT
 from tests.support.kuberay.node import ADDRESS, GPU, TIMEOUT, kubectl, state, until
 
 MODEL = "wan2.2-5b"
@@ -36,15 +36,15 @@ SMALL_PODS = {
 
 @dataclass
 class Site:
-    """The namespace `aiprod`. `source` is the checkout whose commands are run."""
+    """The namespace `aiprod`. `environment` has the commands that are run."""
 
     overlay: Path
-    source: Path = ROOT
+    environment: Path = ENVIRONMENT
 
     def run(self, *words):
         """Run `aiprod k8s`, and print what it says, for the report of a test."""
-        variables = {"HF_ENDPOINT": HUB, "HF_HOME": str(state() / "hub"), "HF_HUB_OFFLINE": "0", "PYTHONPATH": str(self.source)}
-        command = [Path(sys.executable).with_name("aiprod"), "k8s", *map(str, words)]
+        variables = {"HF_ENDPOINT": HUB, "HF_HOME": str(state() / "hub"), "HF_HUB_OFFLINE": "0"}
+        command = [self.environment / "bin/aiprod", "k8s", *map(str, words)]
         began = time.monotonic()
         done = subprocess.run(command, env=os.environ | variables, capture_output=True, text=True, check=False, timeout=2 * TIMEOUT)
         said = "".join(line for line in (done.stderr + done.stdout).splitlines(keepends=True) if "serverside-applied" not in line)
@@ -65,6 +65,17 @@ class Site:
         request = [f"--request={name}={value}" for name, value in SMALL.items()]
         self.succeed("init", MODEL, "--image", IMAGE, "--trial-stores", *request, *variables, *options, "--force", "-o", self.overlay)
         self.succeed("secret", self.overlay)
+
+    def init_for_backlog(self, *options):
+        """The autoscaler's horizon is as much shorter as the tiny model's long videos are."""
+        self.init("--gpus", "H100:3", "--storage-class", "standard-rwx", *options)
+        self.keep_one_api_pod()
+        with self.editing("serve_config.yaml") as config:
+            config["applications"][0]["autoscaling_policy"]["policy_kwargs"]["horizon_seconds"] = 5
+            for stage in config["applications"][0]["deployments"]:
+                if stage["name"] in ("text_encoder", "vae_decoder"):  # each further replica takes a start on two cores
+                    stage["autoscaling_config"]["max_replicas"] = 1
+                stage.get("user_config", {}).update(threads=1)
 
     def build_on(self, folder, patch):
         """Write an overlay that is a folder of the repository with one patch."""
