@@ -20,7 +20,7 @@ import torch
 
 from aiprod.training.engine.checkpoints import list_checkpoints
 from aiprod.training.engine.loop import Observer, StepMetrics
-from aiprod.training.engine.ranks import is_rank_zero, wait_for_all
+from aiprod.training.engine.ranks import count_ranks, is_rank_zero, wait_for_all
 from aiprod.training.finetune.dataset import Watcher
 from aiprod.training.finetune.estimate import format_duration
 from aiprod.training.model_upload import MODEL_CARD_FILE
@@ -116,7 +116,9 @@ def _parts_to_train(run: ModelRun, watcher: Watcher) -> Generator[PartToTrain]:
                 yield PartToTrain(
                     next_round.part, PARTS[next_round.part].title, next_round.folder, objectives.count_steps(next_round), earlier, train
                 )
-        # Only after the last round, so that no rank waits for the comparison until it times out.
+                if count_ranks() == 1 and next_round.part == "refiner" and is_comparison_due(recipe, progress):
+                    _choose_stage_2(run, objectives.reader, watcher)
+        # Several ranks compare only after the last round, so that none waits for the comparison until it times out.
         if is_rank_zero() and is_comparison_due(recipe, progress):
             _choose_stage_2(run, objectives.reader, watcher)
         if is_rank_zero() and not progress.rounds_left(recipe):

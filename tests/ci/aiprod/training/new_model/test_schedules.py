@@ -7,12 +7,11 @@ import pytest
 
 from aiprod.training.pretrain import quality, sizes, stage_2
 from aiprod.training.pretrain.model_folder import ModelFolder
+from aiprod.training.pretrain.parts import PARTS
+from aiprod.training.pretrain.run import train_model
 from aiprod_components.errors import InvalidRequestError
-from tests.support.aiprod.training.new_models import (
-    plan,
-    quick_wishes,
-    train,
-)
+from tests.support.aiprod.training.new_models import Watching, plan, quick_wishes, train
+from tests.support.aiprod.training.runs import Killed
 
 
 def test_stage_2_may_change_its_steps_but_not_the_level_that_the_refiner_has_learnt(made):
@@ -35,6 +34,16 @@ def test_the_model_gets_the_schedule_of_stage_2_that_wins_and_says_why(made, cop
     assert served_sigmas(copied.model) == ()
     for file in (copied.model / "README.md", copied.run / "report.html"):
         assert all(words in file.read_text() for words in ("Stage 2 uses bicubic enlargement", "the refiner, 1 step")), file
+
+
+def test_an_unfinished_model_gets_the_winner_as_soon_as_the_refiner_has_ended(copied, monkeypatch):
+    (copied.model / "README.md").unlink()
+    monkeypatch.setattr(stage_2, "MIN_REFINER_STEPS", 1)
+    monkeypatch.setattr(quality, "measure_similarity", lambda frames, true: quality.Similarity(20, 0.5))  # none beats bicubic
+    planned = plan(copied.run, {"refiner": {"steps": 3}, "canny": {"steps": 4}}, folder=None)
+    with pytest.raises(Killed):
+        train_model(planned, watcher=Watching(kills=PARTS["canny"].title))
+    assert served_sigmas(copied.model) == ()
 
 
 def test_a_schedule_that_the_user_sets_is_not_compared(made, footage, t5, tmp_path):
