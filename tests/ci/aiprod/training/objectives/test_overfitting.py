@@ -184,7 +184,8 @@ def test_each_clip_gets_its_audio_and_each_audio_its_clip(folder):
     model = replace(CONFIGS["sound_stream"], sound=replace(AUDIO, attention_blocks=1))
     train(known.audio_vae(folder, steps=30))
     train(known.sound_stream(folder, ONE_CAPTION, model=model, steps=200))
-    train(known.sound_stream(folder, ONE_CAPTION, model=model, start_from="sound_stream", listening=True, steps=150), "listening")
+    # For the second clip, the audio must overrule the caption.
+    train(known.sound_stream(folder, ONE_CAPTION, model=model, start_from="sound_stream", listening=True, steps=450), "listening")
     served = Served(folder)
     for tone, clip in zip(known.tones(), LATENTS, strict=True):
         heard = served.hear(tone)
