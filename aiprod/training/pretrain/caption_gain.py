@@ -29,7 +29,7 @@ SPARE_BATCHES = 16  # training batches that are searched for another caption, if
 MIN_GAIN = 0.001  # a smaller gain counts as none
 # No denoiser follows captions at first. A run is judged after this many steps, and after this fraction of all phases' steps.
 MIN_JUDGED_STEPS = 500
-# A run with more than its size's default steps learns no later, once its learning rate has warmed up.
+# Steps beyond the size's default ones delay that only as far as they lengthen the learning rate's warm-up.
 MIN_JUDGED_FRACTION = 0.02
 WARMED_UP_FRACTION = 0.005
 GAIN, STANDARD_ERROR = "caption_gain", "caption_gain_standard_error"  # the names in the log and in trackers

@@ -7,7 +7,7 @@ from jaxtyping import Float
 from torch import Tensor
 
 # The fractions of a seam by which the pixels on each side move towards the other side, the nearest first. They were chosen on film:
-# with them, generated videos step no more between blocks than within them.
+# with them, generated videos step about as much between blocks as within them.
 SHIFTS = (0.28, 0.18, 0.09)
 
 

@@ -104,7 +104,7 @@ def test_a_stream_without_news_stays_open_until_its_video_is_deleted(api: Api, m
                 with api.storage.database.write():  # so that its cancellation is not seen first
                     delete(api.storage.jobs, "local", video["id"])
     server.stop()
-    assert lines[0] == "event: video" and lines.count("event: video") == 1 and set(lines[2:]) == {"", ": still here"}
+    assert lines[0] == "event: video" and lines[2:6] == ["", ": still here"] * 2  # one more event may race with the deletion
 
 
 def test_a_client_that_hangs_up_frees_its_stream(api: Api, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:

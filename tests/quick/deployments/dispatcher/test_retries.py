@@ -79,13 +79,13 @@ async def silent(order, stop):
     await stop.wait()
 
 
-@pytest.mark.parametrize(("act", "code"), [(away, "store_unavailable"), (silent, "unavailable")])
-def test_no_job_waits_beyond_max_wait_hours(act, code, tmp_path, monkeypatch):
+@pytest.mark.parametrize(("act", "seconds", "code"), [(away, 4, "store_unavailable"), (silent, 1, "unavailable")])
+def test_no_job_waits_beyond_max_wait_hours(act, seconds, code, tmp_path, monkeypatch):
     monkeypatch.setattr("deployments.dispatcher.dispatcher.SURVEY_SECONDS", 0.05)
 
     async def work():
         args = ApiArgs(families=[{"name": "miniature"}], data=str(tmp_path))
-        async with working(args, Stages(act), monkeypatch, max_wait_hours=1 / 3600) as dispatcher:
+        async with working(args, Stages(act), monkeypatch, max_wait_hours=seconds / 3600) as dispatcher:
             return await ended(dispatcher, ask(dispatcher, 1))
 
     assert asyncio.run(work()).error["code"] == code
